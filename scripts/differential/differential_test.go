@@ -160,6 +160,9 @@ func (r *round) check(op *operation) (ignored leniency, difference string) {
 	if !agree && slices.ContainsFunc(op.arguments, r.convertsToText) {
 		ignored, agree = textOfAny, true
 	}
+	if !agree && slices.ContainsFunc(op.arguments, r.convertsBinary) {
+		ignored, agree = numberOfBinary, true
+	}
 	if !agree && slices.ContainsFunc(op.arguments, r.losesSecond) {
 		ignored, agree = earlyDate, true
 	}
@@ -227,6 +230,24 @@ func (r *round) convertsToText(command bson.D) bool {
 	}
 	stages[1] = d("$project", d("set", d("$toString", a(input))))
 	return strings.Contains(r.theirs.run(with(command, "pipeline", stages)).message, "Unsupported conversion") &&
+		r.ours.run(with(command, "pipeline", stages)).code == 0
+}
+
+// convertsBinary reports whether a part of an expression converts binary data to a number, which only idb can.
+func (r *round) convertsBinary(command bson.D) bool {
+	stages := slices.Clone(command[1].Value.(bson.A))
+	expression, _ := raw(stages[1]).Document().Lookup("$project", "set", "0").DocumentOK()
+	input, err := expression.LookupErr("$convert", "input")
+	to, _ := expression.Lookup("$convert", "to").StringValueOK()
+	if err != nil {
+		input, err = expression.LookupErr("$toDouble", "0")
+		to = "double"
+	}
+	if err != nil || !slices.Contains([]string{"int", "long", "double"}, to) {
+		return false
+	}
+	stages[1] = d("$project", d("set", d("$convert", d("input", input, "to", to))))
+	return strings.Contains(r.theirs.run(with(command, "pipeline", stages)).message, "Unsupported conversion from binData") &&
 		r.ours.run(with(command, "pipeline", stages)).code == 0
 }
 

@@ -29,6 +29,7 @@ const (
 	unusedError
 	splitCharacter
 	textOfAny
+	numberOfBinary
 	earlyDate
 	twoArrays
 	partialWrite
@@ -47,6 +48,7 @@ var tolerated = map[leniency]string{
 	unusedError:    "MongoDB's optimizer rejects some invalid constants",
 	splitCharacter: "`$replaceAll` with an empty `find`",
 	textOfAny:      "`$toString` also converts arrays",
+	numberOfBinary: "`$convert` converts binary data to numbers",
 	earlyDate:      "MongoDB 8.0 subtracts one more second",
 	twoArrays:      "A compound index accepts a document with two different arrays",
 	partialWrite:   "A multi-document update that fails",
