@@ -22,7 +22,7 @@ import (
 
 var (
 	crashSeed = flag.Uint64("crash.seed", 0, "first seed of the crash tests")
-	crashRuns = flag.Int("crash.runs", 6, "runs of the crash tests, of some 50 power losses each")
+	crashRuns = flag.Int("crash.runs", 6, "runs of the crash tests, of some 50 power losses each; a third of them with -short")
 )
 
 // crasher is a file system that takes copies of itself as a power loss would
@@ -119,7 +119,7 @@ func makeReference(t *testing.T, seed uint64, entries int) *reference {
 // to where it leads without a crash.
 func TestCrashes(t *testing.T) {
 	points := 0
-	for run := range *crashRuns {
+	for run := range rounds(*crashRuns) {
 		seed := *crashSeed + uint64(run)
 		ref := makeReference(t, seed, 250)
 		c := newCrasher(seed, 4, 64)
@@ -152,7 +152,7 @@ func TestCrashes(t *testing.T) {
 		}
 	}
 	t.Logf("%d power losses", points)
-	if points < 20**crashRuns {
+	if points < 20*rounds(*crashRuns) {
 		t.Fatalf("only %d power losses: the test does not test", points)
 	}
 }
@@ -219,7 +219,7 @@ func (ref *reference) recover(t *testing.T, name string, p crashPoint, rng *rand
 func TestCrashesOfInstall(t *testing.T) {
 	const behind, at = 60, 180
 	points, installed := 0, 0
-	for run := range (*crashRuns + 1) / 2 {
+	for run := range (rounds(*crashRuns) + 1) / 2 {
 		seed := *crashSeed + uint64(run)
 		ref := makeReference(t, seed, 250)
 		source := newReplica(t, nil)
@@ -276,7 +276,7 @@ func TestCrashesOfInstall(t *testing.T) {
 		}
 	}
 	t.Logf("%d power losses, %d imports finished after them", points, installed)
-	if points < 8**crashRuns || installed == 0 {
+	if points < 8*rounds(*crashRuns) || installed == 0 {
 		t.Fatalf("%d power losses, %d finished installs: the test does not test", points, installed)
 	}
 }
@@ -361,4 +361,12 @@ func (m *Machine) Durable() (uint64, error) {
 	}
 	on, err := readMeta(r, m.group)
 	return on.applied, errors.Join(err, r.Close())
+}
+
+// rounds returns how many of a test's rounds run. make test-all runs them all.
+func rounds[T int | uint64](all T) T {
+	if testing.Short() {
+		return (all + 2) / 3
+	}
+	return all
 }

@@ -45,7 +45,7 @@ func surveys(r *replica) *[]*Findings {
 // differently, and one that goes on before its surveys run: they find the same
 // and no fault.
 func TestSurveysAgree(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range rounds(uint64(30)) {
 		w := newWorkload(t, seed)
 		together, apart := newReplica(t, nil), newReplica(t, nil)
 		foundTogether, foundApart := surveys(together), surveys(apart)

@@ -200,7 +200,7 @@ func FuzzDecodeAnswer(f *testing.F) {
 // of their own; later in the same machine, after a restart, and in a copy;
 // before and after a horizon.
 func TestAnswersSurvive(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range rounds(uint64(20)) {
 		rng := rand.New(rand.NewPCG(seed, 11))
 		r := newReplica(t, nil)
 		index := uint64(1)

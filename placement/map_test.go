@@ -56,8 +56,12 @@ var primes = []int{2, 3, 5, 7, 11, 13, 31, 61, 127, 251, 271, 509, 1021}
 // For every size that is accepted there is a map within the bound, it is the
 // same when computed again, and nothing panics.
 func TestMapGrid(t *testing.T) {
+	maxShards := 80
+	if testing.Short() {
+		maxShards = 32
+	}
 	for _, partitions := range primes {
-		for shards := 1; shards <= partitions && shards <= 80; shards++ {
+		for shards := 1; shards <= min(partitions, maxShards); shards++ {
 			if err := CheckPartitions(shards, partitions); err != nil {
 				t.Fatalf("%d partitions over %d: %v", partitions, shards, err)
 			}

@@ -38,7 +38,7 @@ func play(t *testing.T, g ring, enough int, meet ...string) {
 	}
 	runs := cmp.Or(*seeds, enough)
 	if testing.Short() {
-		runs = min(runs, 300)
+		runs = min(runs, 150)
 	}
 	// Machines are large and short-lived; what lives on is small.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))

@@ -46,10 +46,14 @@ func formed(t *testing.T, o ClusterOptions, roundTrip time.Duration) (*Cluster, 
 // TestDistantNodes runs every operation that needs several round trips, with default settings, on an
 // idle cluster and beside transactions.
 func TestDistantNodes(t *testing.T) {
-	for _, tc := range []struct {
+	cases := []struct {
 		roundTrip time.Duration
 		nodes     int
-	}{{150 * time.Millisecond, 3}, {300 * time.Millisecond, 3}, {300 * time.Millisecond, 5}} {
+	}{{300 * time.Millisecond, 3}, {150 * time.Millisecond, 3}, {300 * time.Millisecond, 5}}
+	if testing.Short() {
+		cases = cases[:1]
+	}
+	for _, tc := range cases {
 		t.Run(fmt.Sprint(tc.roundTrip, "-", tc.nodes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, db := formed(t, ClusterOptions{Nodes: tc.nodes, Replicas: 3, Shards: 3}, tc.roundTrip)

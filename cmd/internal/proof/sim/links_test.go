@@ -13,8 +13,12 @@ var linkSeedsFlag = flag.Int("linkseeds", 5, "how many seeds of linked clusters 
 
 // TestLinkSeeds runs three linked clusters under random faults.
 func TestLinkSeeds(t *testing.T) {
+	seeds := *linkSeedsFlag
+	if testing.Short() {
+		seeds = min(seeds, 2)
+	}
 	t.Run("run", func(t *testing.T) {
-		for seed := *firstFlag; seed < *firstFlag+uint64(*linkSeedsFlag); seed++ {
+		for seed := *firstFlag; seed < *firstFlag+uint64(seeds); seed++ {
 			t.Run(fmt.Sprint(seed), func(t *testing.T) {
 				t.Parallel()
 				res := simulate(t, "linked clusters", func(ctx context.Context) (*Result, error) { return RunLinked(ctx, seed, testLog(t)) })
