@@ -26,7 +26,7 @@ fi
 mkdir -p "$directory"
 rm -f "$prefix"*
 
-# The programs take 4 GiB together, which a small disk needs for the tests.
+# The programs take 3 GiB together, which a small disk needs for the tests.
 free_kib=$(df -Pk "$directory" | awk 'NR == 2 { print $4 }')
 if [ "$free_kib" -gt $((10 << 20)) ]; then
     cp "$output" "$kept.$$"

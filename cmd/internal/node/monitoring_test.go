@@ -15,7 +15,7 @@ func TestMonitoring(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	more, err := os.ReadFile("linkmetrics.go")
+	more, err := os.ReadFile("featuremetrics.go")
 	if err != nil {
 		t.Fatal(err)
 	}

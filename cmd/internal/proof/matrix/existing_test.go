@@ -38,17 +38,19 @@ func TestImportDoesNotConvertOtherDocuments(t *testing.T) {
 }
 
 func TestImportResumesConversion(t *testing.T) {
-	runScenario(t, func(w *world) {
-		source := w.start()
-		source.operate("export --folder $DIR/export")
-		source.operate("export $C --file $DIR/documents.ndjson")
-		for _, onConflict := range []string{"fail", "skip"} {
-			target := w.newCluster().items()
-			target.operate("import $C $DIR/documents.ndjson")
-			target.operate("import --folder $DIR/export --on-conflict " + onConflict)
-			target.expect(source.snapshot())
-		}
-	}, "time series", "default collation")
+	for _, onConflict := range []string{"fail", "skip"} {
+		t.Run(onConflict, func(t *testing.T) {
+			runScenario(t, func(w *world) {
+				source := w.start()
+				source.operate("export --folder $DIR/export")
+				source.operate("export $C --file $DIR/documents.ndjson")
+				target := w.newCluster().items()
+				target.operate("import $C $DIR/documents.ndjson")
+				target.operate("import --folder $DIR/export --on-conflict " + onConflict)
+				target.expect(source.snapshot())
+			}, "time series", "default collation")
+		})
+	}
 }
 
 func TestImportedCollationEqualsOriginal(t *testing.T) {
