@@ -2,6 +2,16 @@ module github.com/impossibledb/idb
 
 go 1.26.0
 
+// Other tools create and remove these directories while Go matches ./... against the tree.
+ignore (
+	./bin
+	__pycache__
+	build
+	dist
+	node_modules
+	target
+)
+
 ignore (
 	./client/python
 	./client/rust
