@@ -2,21 +2,17 @@ module github.com/impossibledb/idb
 
 go 1.26.0
 
-// Other tools create and remove these directories while Go matches ./... against the tree.
+// These directories have no Go packages, and other tools change them while Go matches ./... against the tree.
 ignore (
 	./bin
+	./client/python
+	./client/rust
+	./client/typescript
 	__pycache__
 	build
 	dist
 	node_modules
 	target
-)
-
-ignore (
-	./client/python
-	./client/rust
-	./client/typescript
-	node_modules
 )
 
 require (
