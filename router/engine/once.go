@@ -24,11 +24,8 @@ const MaxResultBytes = maxRecordedDocument
 func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn func(*session.Tx) (doc.Raw, error)) (*api.CallReply, error) {
 	record := sessionRecord{guard: 1}
 	if req.RequestID != (api.RequestID{}) {
-		if s.e.Opts.Clock.Now().Time().Sub(hlc.Timestamp(req.RequestID.Time).Time()).Abs() > RecordRetention/4 {
-			if !s.e.Reads.KnowsTime() {
-				return nil, api.Refuse(api.CodeUnavailable, "node %s has just started, and does not know the time yet (retry)", s.e.Opts.Self)
-			}
-			return nil, api.Refuse(api.CodeOutcomeExpired, "the request ID is not from the last %s, and this attempt changed nothing (read to check earlier attempts)", RecordRetention/4)
+		if e := s.e.checkRequestTime(ctx, req.RequestID); e != nil {
+			return nil, e
 		}
 		key := SessionKey(s.e.Auth.ScopeOf(s.caller).User(), req.RequestID.AppendTo(nil))
 		s = s.e.SessionOf(s.e.Auth.WithUser(ctx, s.caller)) // a delegate may use session records

@@ -159,6 +159,27 @@ func (s *Session) awaitRecord(ctx context.Context, id string, ofSession bool) er
 	return err
 }
 
+// checkRequestTime rejects an ID that could be retried after its session record has expired.
+func (r *Engine) checkRequestTime(ctx context.Context, id api.RequestID) *api.Error {
+	const window = RecordRetention / 4
+	at := hlc.Timestamp(id.Time)
+	if at > r.Opts.Clock.Now().Add(window) { // a restarted node may not have seen that the timestamps are ahead
+		v := r.Opts.Placement.View()
+		largest, e := r.LargestClock(ctx, v, router.GroupIDs(v), router.Subject{})
+		if e != nil {
+			return e
+		}
+		r.Opts.Clock.Observe(largest)
+	}
+	switch {
+	case r.Opts.Clock.Now().Time().Sub(at.Time()).Abs() <= window:
+		return nil
+	case !r.Reads.KnowsTime():
+		return api.Refuse(api.CodeUnavailable, "node %s has just started, and does not know the time yet (retry)", r.Opts.Self)
+	}
+	return api.Refuse(api.CodeOutcomeExpired, "the request ID is not from the last %s, and this attempt changed nothing (read to check earlier attempts)", window)
+}
+
 // ExpireRecords calls DeleteOldRecords until ctx ends. Every node does, so the pauses are random.
 func (r *Engine) ExpireRecords(ctx context.Context) {
 	for router.Pause(ctx, RecordRetention/4+rand.N(RecordRetention/4)) {

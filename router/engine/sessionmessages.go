@@ -245,10 +245,10 @@ func (s *Session) writeOnce(ctx context.Context, req *api.SessionWriteRequest, n
 }
 
 func (s *Session) writeRecorded(ctx context.Context, id api.RequestID, collection, near string, write sessionWrite) (*api.SessionWriteReply, error) {
-	now := s.e.Opts.Clock.Now()
-	if now.Time().Sub(hlc.Timestamp(id.Time).Time()).Abs() > RecordRetention/4 {
-		return nil, api.Refuse(api.CodeOutcomeExpired, "the request ID is not from the last %s, and this attempt changed nothing (read to check earlier attempts)", RecordRetention/4)
+	if e := s.e.checkRequestTime(ctx, id); e != nil {
+		return nil, e
 	}
+	now := s.e.Opts.Clock.Now()
 	key, err := s.recordID(ctx, &OperationID{Key: SessionKey("", id.AppendTo(nil))}, collection, near, "write")
 	if err != nil {
 		return nil, err

@@ -1,11 +1,15 @@
 package engine
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/feed"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -100,6 +104,40 @@ func testTimestampsFollowTimeOfDay(t *testing.T) {
 		written := hlc.Timestamp(c.Put("n1", "orders", fmt.Sprint(i), M{}).Time)
 		if written > hlc.EndOf(time.Now()) {
 			t.Errorf("after %s, a write's timestamp is %v in the future", x.what, time.Until(written.Time()))
+		}
+	}
+}
+
+// The timestamps of a cluster stay ahead after its wall clocks went back, and request IDs follow them.
+func TestRequestIDAheadOfRestartedNode(t *testing.T) {
+	for name, send := range map[string]func(*Session, api.RequestID) error{
+		"procedure": func(s *Session, id api.RequestID) error {
+			_, err := s.TransactOnce(t.Context(), &api.CallRequest{RequestID: id}, func(*session.Tx) (doc.Raw, error) { return nil, nil })
+			return err
+		},
+		"session write": func(s *Session, id api.RequestID) error {
+			_, err := s.writeRecorded(t.Context(), id, "users", "", func(context.Context, *session.Tx) (api.SessionWriteReply, error) {
+				return api.SessionWriteReply{}, nil
+			})
+			return err
+		},
+	} {
+		c := NewFakeCluster(t, 3, 3)
+		c.Clock.Observe(c.Clock.Now().Add(41 * time.Minute))
+		Fill(t, c, "users", []string{"a"}, 0)
+		n := c.Nodes["n3"]
+		o := n.Router.Opts
+		o.Clock = hlc.NewClock(nil)
+		n.Router = NewFakeNode(o)
+		s := Component[*Engine](n.Router).SessionOf(auth.Itself(t.Context()))
+		now := c.Clock.Now()
+		if err := send(s, api.RequestID{Time: uint64(now)}); err != nil {
+			t.Errorf("%s with an ID of the cluster's time: %v", name, err)
+		}
+		for _, off := range []time.Duration{-20 * time.Minute, 20 * time.Minute} {
+			if err := send(s, api.RequestID{Time: uint64(now.Add(off))}); router.CodeOf(err) != api.CodeOutcomeExpired {
+				t.Errorf("%s with an ID that is off by %v: %v", name, off, err)
+			}
 		}
 	}
 }
