@@ -1,18 +1,33 @@
 # shellcheck shell=bash
 # The parts of make test-all, which parts.sh runs. Each takes less than 30 minutes on two cores.
 #
-# A Go test that make test leaves out skips under testing.Short(), and runs in the part long, chaos or scenarios.
+# A Go test that make test leaves out skips under testing.Short(), and runs in a part long-…, chaos or scenarios.
 # A test that needs more names its part in its skip message, as in "needs mongod (make test-all PARTS=geo)".
 
 gotest() { GOGC=400 "$GO" test -count 1 -vet=off -v -timeout 29m "$@"; }
 
 proof=./cmd/internal/proof
 
-# the Go tests that make test shortens or leaves out, except those of the next two parts
-part_long() {
-    local packages
-    mapfile -t packages < <("$GO" list ./... | grep -vE '/proof/(chaos|sim)$')
-    IDB_TEST_BINARY=$PWD/bin/idb gotest -p 3 -parallel 3 -skip '^TestManual$' "${packages[@]}"
+long() {
+    IDB_TEST_BINARY=$PWD/bin/idb gotest -p 3 -parallel 3 -skip '^TestManual$' "$@"
+}
+
+# the Go tests that make test shortens or leaves out: storage, replication, the router and the Go client
+part_long-engine() {
+    # shellcheck disable=SC2046
+    long $("$GO" list ./... | grep -v /idb/cmd/)
+}
+
+# the same for the node, the command line and their packages
+part_long-node() {
+    # shellcheck disable=SC2046
+    long $("$GO" list ./cmd/... | grep -v /proof/)
+}
+
+# the same for the workloads and checkers, except those of the next two parts
+part_long-proof() {
+    # shellcheck disable=SC2046
+    long $("$GO" list $proof/... | grep -vE '/(chaos|sim)$')
 }
 
 # real processes under faults
@@ -64,8 +79,11 @@ part_mutants-short() { make mutants SHORT=1; }
 # the fuzz targets of storage and replication
 part_fuzz-storage() { FUZZTIME=${FUZZTIME:-15s} make fuzz DIRS='fsm shardgroup placement txn'; }
 
-# the other fuzz targets
-part_fuzz-router() { FUZZTIME=${FUZZTIME:-10s} make fuzz DIRS='router client cmd'; }
+# the fuzz targets of the router
+part_fuzz-router() { FUZZTIME=${FUZZTIME:-10s} make fuzz DIRS=router; }
+
+# the fuzz targets of the Go client and the command line
+part_fuzz-client() { FUZZTIME=${FUZZTIME:-10s} make fuzz DIRS='client cmd'; }
 
 # random failure scenarios in virtual time
 part_sim() { make sim; }
@@ -174,10 +192,16 @@ part_suites() {
     make suites
 }
 
-# random operations on MongoDB and on idb
+# 100,000 random operations on MongoDB and on idb
 part_differential() {
     need_mongod
-    make differential
+    make differential OPS=100000
+}
+
+# the next 100,000
+part_differential-2() {
+    need_mongod
+    make differential OPS=100000 SEED=201
 }
 
 # DocumentDB's functional tests (FUNCTIONAL_TESTS names a local clone)

@@ -137,7 +137,7 @@ func TestEveryGoTestHasTier(t *testing.T) {
 		for _, skip := range skips(t, name, text) {
 			part := namesPart.FindStringSubmatch(skip)
 			if part == nil || !strings.Contains(parts, "\npart_"+part[1]+"() {") {
-				t.Errorf("%s: %s names no part, as in (make test-all PARTS=long)", name, skip)
+				t.Errorf("%s: %s names no part, as in (make test-all PARTS=long-node)", name, skip)
 			}
 		}
 	}

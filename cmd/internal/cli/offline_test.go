@@ -246,7 +246,7 @@ func TestBashCompletion(t *testing.T) {
 	t.Parallel()
 	bash, err := exec.LookPath("bash")
 	if err != nil {
-		t.Skip("needs bash (make test-all PARTS=long)")
+		t.Skip("needs bash (make test-all PARTS=long-node)")
 	}
 	dir := t.TempDir()
 	self, err := os.Executable()

@@ -21,7 +21,7 @@ func smallDisk(t *testing.T, options string) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, options); err != nil {
-		t.Skipf("a file system cannot be mounted here (make test-all PARTS=long): %v", err)
+		t.Skipf("a file system cannot be mounted here (make test-all PARTS=long-node): %v", err)
 	}
 	t.Cleanup(func() {
 		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {

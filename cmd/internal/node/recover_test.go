@@ -21,7 +21,7 @@ import (
 func TestStoppedStaysWithItsOwner(t *testing.T) {
 	t.Parallel()
 	if os.Geteuid() != 0 {
-		t.Skip("needs root (make test-all PARTS=long)")
+		t.Skip("needs root (make test-all PARTS=long-node)")
 	}
 	const user = 12345
 	real, dir := t.TempDir(), filepath.Join(t.TempDir(), "link")
