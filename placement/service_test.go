@@ -50,7 +50,9 @@ func newTestNet(t *testing.T, members, followers int) *testNet {
 	for i, node := range nodes {
 		s := NewService(Options{Self: node.ID, Peers: testPeers{n, node.ID}, AttemptTimeout: 100 * time.Millisecond, PollTimeout: 200 * time.Millisecond})
 		t.Cleanup(s.Close)
+		n.mu.Lock() // the followers already call their peers
 		n.services[node.ID] = s
+		n.mu.Unlock()
 		if i < members {
 			n.machines[node.ID] = NewMachine()
 			s.StartMember(testNetLog{n, node.ID}, n.machines[node.ID])
