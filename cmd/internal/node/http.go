@@ -29,7 +29,7 @@ type httpServer struct {
 	done chan struct{}
 }
 
-func serveHTTP(port *httpPort, rules TLS, reg *prometheus.Registry, ready func() error, gate *web.Gate, v1, provisioning, dashboard http.Handler) *httpServer {
+func serveHTTP(port *httpPort, rules TLS, reg prometheus.Gatherer, ready func() error, gate *web.Gate, v1, provisioning, dashboard http.Handler) *httpServer {
 	mux := http.NewServeMux()
 	for _, p := range pages(reg, ready, gate, provisioning) {
 		if p.open {
@@ -72,7 +72,7 @@ type page struct {
 	serve   http.Handler
 }
 
-func pages(reg *prometheus.Registry, ready func() error, gate *web.Gate, provisioning http.Handler) []page {
+func pages(reg prometheus.Gatherer, ready func() error, gate *web.Gate, provisioning http.Handler) []page {
 	say := func(check func() error, fine string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			if err := check(); err != nil {

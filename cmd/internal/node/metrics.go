@@ -32,7 +32,7 @@ type metrics struct {
 	seconds  *prometheus.HistogramVec
 	bytes    *prometheus.CounterVec
 	// Children by port, kind and code, so that an answer costs no label look-up.
-	children [len(portNames)][256]*kindMetrics
+	children [len(portNames)][256]atomic.Pointer[kindMetrics]
 	commands sync.Map // of MongoDB's clients: *kindMetrics by name, from the first answer on
 
 	answered, micros atomic.Uint64 // clients' requests, and the time that they took
@@ -58,18 +58,6 @@ func newMetrics(n *Node) *metrics {
 			Name: "idb_request_bytes_total", Help: "Bytes of request and response bodies.",
 		}, []string{"port", "kind", "direction"}),
 	}
-	for port, name := range portNames {
-		for k := range m.children[port] {
-			kind := api.Kind(k).String()
-			if kind == strconv.Itoa(k) {
-				continue // a number without a name is no kind
-			}
-			if port == portOwn && api.Kind(k).Peer() {
-				continue
-			}
-			m.children[port][k] = m.ofKind(name, kind)
-		}
-	}
 	m.registry.MustRegister(
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
@@ -77,6 +65,27 @@ func newMetrics(n *Node) *metrics {
 		&collector{n},
 	)
 	return m
+}
+
+// Gather returns all metrics, also those of the kinds that nobody has sent.
+func (m *metrics) Gather() ([]*dto.MetricFamily, error) {
+	for port := range m.children {
+		for kind := range m.children[port] {
+			m.child(port, api.Kind(kind))
+		}
+	}
+	return m.registry.Gather()
+}
+
+// child returns the metrics of a kind, or nil if the port has no such kind.
+func (m *metrics) child(port int, kind api.Kind) *kindMetrics {
+	c := m.children[port][kind].Load()
+	if c != nil || kind.String() == strconv.Itoa(int(kind)) || port == portOwn && kind.Peer() {
+		return c
+	}
+	c = m.ofKind(portNames[port], kind.String())
+	m.children[port][kind].Store(c)
+	return c
 }
 
 func (m *metrics) ofKind(port, kind string) *kindMetrics {
@@ -134,11 +143,11 @@ func (m *metrics) observe(o wire.Observation) {
 		m.load(o.Took)
 	}
 	port := portNames[i]
-	if m.children[i][o.Kind] == nil {
+	c := m.child(i, o.Kind)
+	if c == nil {
 		m.requests.WithLabelValues(port, "unknown", o.Code.String()).Inc()
 		return
 	}
-	c := m.children[i][o.Kind]
 	c.count(o.Took, o.BytesIn, o.BytesOut)
 	if o.Code == api.CodeOK {
 		c.ok.Inc()
@@ -149,8 +158,8 @@ func (m *metrics) observe(o wire.Observation) {
 
 // kinds are the clients' requests by their kind, without those that nobody has sent or that await news.
 func (m *metrics) kinds() (all []api.RequestLoad) {
-	for k, c := range m.children[portClient] {
-		if c != nil && !awaits(api.Kind(k)) {
+	for k := range m.children[portClient] {
+		if c := m.children[portClient][k].Load(); c != nil && !awaits(api.Kind(k)) {
 			all = c.appendLoad(all, api.Kind(k).String())
 		}
 	}

@@ -245,7 +245,7 @@ func requests(t *testing.T, d *Dev, kind api.Kind) (n int) {
 	t.Helper()
 	for _, node := range d.Nodes() {
 		var now dto.Metric
-		if err := node.metrics.children[portOwn][kind].seconds.(prometheus.Metric).Write(&now); err != nil {
+		if err := node.metrics.child(portOwn, kind).seconds.(prometheus.Metric).Write(&now); err != nil {
 			t.Fatal(err)
 		}
 		n += int(now.Histogram.GetSampleCount())

@@ -26,7 +26,7 @@ func logEntries(t *testing.T, d *Dev) (sum int) {
 	t.Helper()
 	last := map[string]float64{}
 	for _, n := range d.Nodes() {
-		families, err := n.metrics.registry.Gather()
+		families, err := n.metrics.Gather()
 		if err != nil {
 			t.Fatal(err)
 		}

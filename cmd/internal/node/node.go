@@ -387,7 +387,7 @@ func (n *Node) serve() {
 	n.serveMongo()
 	gate := n.gate()
 	n.httpAPI = httpapi.New(httpapi.Options{Engine: n.engine, Gate: gate, Native: n.clients, Origins: n.cfg.HTTPOrigins, KnownHost: n.knownHost, Version: Version})
-	n.http = serveHTTP(n.httpPort, n.cfg.TLS, n.metrics.registry, n.ready, gate, n.httpAPI, n.scim(gate), n.dashboard(gate))
+	n.http = serveHTTP(n.httpPort, n.cfg.TLS, n.metrics, n.ready, gate, n.httpAPI, n.scim(gate), n.dashboard(gate))
 }
 
 // die reports the one error that ends the process.

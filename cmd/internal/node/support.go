@@ -27,7 +27,7 @@ func (n support) Report(ctx context.Context, part string, length time.Duration) 
 		}
 		return n.cfg.RecentLog(), nil
 	case api.ReportMetrics:
-		all, err := n.metrics.registry.Gather()
+		all, err := n.metrics.Gather()
 		if err != nil {
 			return nil, api.Refuse(api.CodeUnavailable, "metrics: %v", err)
 		}
