@@ -52,14 +52,23 @@ part_race-storage() { race ./fsm/... ./shardgroup/... ./placement/... ./txn/...;
 # make test under the race detector: the router and the Go client
 part_race-router() { race ./router/... ./client/... ./docs/... ./scripts/...; }
 
-# make test under the race detector: the node, the command line and their packages
-part_race-node() {
+# make test under the race detector: the node
+part_race-node() { race ./cmd/internal/node; }
+
+# make test under the race detector: the command line and its packages
+part_race-cli() {
     # shellcheck disable=SC2046
-    race $("$GO" list ./cmd/... | grep -v /proof/)
+    race $("$GO" list ./cmd/... | grep -vE '/proof/|/node$')
 }
 
+# make test under the race detector: the compatibility matrix
+part_race-matrix() { race $proof/matrix; }
+
 # make test under the race detector: the simulator, the workloads and real processes
-part_race-proof() { race $proof/...; }
+part_race-proof() {
+    # shellcheck disable=SC2046
+    race $("$GO" list $proof/... | grep -v '/matrix$')
+}
 
 # the first quarter of the mutants
 part_mutants-1() { make mutants SHARE=1/4; }
