@@ -28,11 +28,13 @@ build: ## build bin/idb
 demo: build ## three nodes with the cities of the world, until Ctrl-C (DEMO_ONCE=1: ends by itself)
 	@bash scripts/demo.sh
 
-# Tests often wait, so more of them run at once than there are cores.
+# Tests often wait, so more of them run at once than there are cores. The longest start first.
+LONGEST := ./shardgroup $(addprefix ./cmd/internal/,node proof/matrix cli proof/chaos proof/workload proof/sim)
+
 .PHONY: test
 test: build ## the tests of every Go package (nine minutes on two cores)
 	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GOTEST) -short -p 3 -parallel 3 -timeout 20m \
-		-toolexec 'bash "$(CURDIR)/scripts/keep-linked.sh" "$(CURDIR)/bin/linked"' ./...
+		-toolexec 'bash "$(CURDIR)/scripts/keep-linked.sh" "$(CURDIR)/bin/linked"' $(LONGEST) ./...
 
 .PHONY: check
 check: ## gofmt, vet, staticcheck and known vulnerabilities

@@ -19,8 +19,11 @@ done
 prefix=$directory/${package//\//_}@
 kept=$prefix${id//\//}
 
+link_or_copy() { ln "$1" "$2" 2>/dev/null || cp "$1" "$2"; }
+
 if [ -f "$kept" ]; then
-    exec cp "$kept" "$output"
+    link_or_copy "$kept" "$output"
+    exit
 fi
 "$@"
 mkdir -p "$directory"
@@ -29,6 +32,6 @@ rm -f "$prefix"*
 # The programs take 3 GiB together, which a small disk needs for the tests.
 free_kib=$(df -Pk "$directory" | awk 'NR == 2 { print $4 }')
 if [ "$free_kib" -gt $((10 << 20)) ]; then
-    cp "$output" "$kept.$$"
+    link_or_copy "$output" "$kept.$$"
     mv "$kept.$$" "$kept"
 fi
