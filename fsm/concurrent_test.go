@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/mvcc"
+	"github.com/impossibledb/idb/fsm/testutil"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -20,8 +21,8 @@ import (
 // whoever has seen an applied index must find what it did. Short documents are
 // read from memory, where they are remembered; the long ones are not.
 func TestReadersBesideWriter(t *testing.T) {
-	t.Run("long", func(t *testing.T) { readersBesideWriter(t, 1000, 150) })
-	t.Run("short", func(t *testing.T) { readersBesideWriter(t, 10, 1000) })
+	t.Run("long", func(t *testing.T) { readersBesideWriter(t, 1000, testutil.Rounds[uint64](150, 48)) })
+	t.Run("short", func(t *testing.T) { readersBesideWriter(t, 10, testutil.Rounds[uint64](1000, 300)) })
 }
 
 func readersBesideWriter(t *testing.T, words int, last uint64) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/testutil"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -68,7 +69,7 @@ func askOfEnds(r *replica, now hlc.Timestamp, index uint64, horizon uint64, all 
 // tail and sealed; in the same machine, after a restart, and in a copy; before
 // and after a horizon.
 func TestEndsSurvive(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testutil.Rounds[uint64](20, 6) {
 		rng := rand.New(rand.NewPCG(seed, 13))
 		r := newReplica(t, nil)
 		index, clock, horizon := uint64(1), hlc.Timestamp(1000), uint64(0)
@@ -167,7 +168,7 @@ func TestDecisionsBesideWriter(t *testing.T) {
 		}
 		return txn.Committed
 	}
-	const last = 6000
+	last := testutil.Rounds[uint64](6000, 2000)
 	var done atomic.Uint64 // of these it is known how they have ended
 	done.Store(1)
 	var stop atomic.Bool

@@ -214,6 +214,9 @@ func TestLargest(t *testing.T) {
 // Short commands can make large documents. What one entry makes is bounded: the
 // rest is done when it is sent again.
 func TestCrowdedEntry(t *testing.T) {
+	if testing.Short() {
+		t.Skip("writes 240 MiB")
+	}
 	r := raisedRig(t)
 	large := append(doc.AppendString(doc.AppendMapHead(nil, 1), "a"), doc.AppendBytes(nil, make([]byte, 10<<20))...)
 	const documents = 12

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mvcc"
+	"github.com/impossibledb/idb/fsm/testutil"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
@@ -324,7 +325,8 @@ func TestIndexGarbageOfLateCommit(t *testing.T) {
 // while indexes are built and dropped, and compares these with the documents all the time.
 func TestIndexesFollowDocuments(t *testing.T) {
 	built := 0
-	for seed := range uint64(6) {
+	seeds := testutil.Rounds(6, 2)
+	for seed := range uint64(seeds) {
 		w := newWorkload(t, seed)
 		r := newReplica(t, nil)
 		r.mustApply(w.entry(r))
@@ -339,7 +341,7 @@ func TestIndexesFollowDocuments(t *testing.T) {
 			built += len(r.IndexSet(c).Built)
 		}
 	}
-	if built < 6 {
+	if built < seeds {
 		t.Errorf("only %d indexes were built in the end", built)
 	}
 }
@@ -504,7 +506,7 @@ func TestBuildStepsAreSmall(t *testing.T) {
 		list[i] = strconv.Itoa(i)
 	}
 	json := fmt.Sprintf(`{"list":[%s],"text":%q}`, strings.Join(list, ","), strings.Repeat("x", 500))
-	const docs = 40
+	docs := testutil.Rounds(40, 14)
 	for i := range docs {
 		apply(Command{Write: &Write{Epoch: 1, Collection: 1, Item: api.WriteItem{RequestID: request(now, now), Op: api.OpPut, ID: strconv.Itoa(i), Body: body(t, json)}}})
 	}

@@ -274,7 +274,7 @@ func TestMoves(t *testing.T) {
 	moved, again := 0, 0
 	seeds, enough := 48, 120
 	if testing.Short() {
-		seeds, enough = 12, 20
+		seeds, enough = 6, 10
 	}
 	for seed := range uint64(seeds) {
 		m := newMover(t, seed)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/mvcc"
+	"github.com/impossibledb/idb/fsm/testutil"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -364,7 +365,7 @@ func TestTailRing(t *testing.T) {
 // stores and answers is what one that never stops has.
 func TestTransactionsSurvive(t *testing.T) {
 	met := map[string]int{}
-	for seed := range uint64(12) {
+	for seed := range testutil.Rounds[uint64](12, 3) {
 		w := newWorkload(t, seed)
 		w.big = seed%3 == 2
 		lead, r := newReplica(t, nil), newReplica(t, nil)
@@ -431,7 +432,7 @@ func TestTransactionsSurvive(t *testing.T) {
 	}
 	t.Logf("met after entries: %v", met)
 	for _, what := range []string{"1 in the tail", "2 in the tail", "1 in a row", "2 in a row", "1 long", "1 deleted in the tail", "2 deleted in the tail"} {
-		if met[what] < 20 {
+		if met[what] < testutil.Rounds(20, 5) {
 			t.Errorf("%d times there was a record %s", met[what], what)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -329,7 +330,7 @@ func (w *workload) txn(r *replica) Command {
 // restart and are copied in between: same answers, same bytes, same digest.
 func TestSameLogSameState(t *testing.T) {
 	met, locked := map[txn.State]int{}, 0
-	for seed := range uint64(4) {
+	for seed := range testutil.Rounds[uint64](4, 2) {
 		w := newWorkload(t, seed)
 		w.big = seed%2 == 1
 		lead := newReplica(t, nil)
@@ -383,11 +384,11 @@ func TestSameLogSameState(t *testing.T) {
 	}
 	t.Logf("transactions' answers: %v, single writes that met a lock: %d", met, locked)
 	for _, state := range []txn.State{txn.None, txn.Prepared, txn.Refused, txn.Done, txn.Committed, txn.Aborted} {
-		if met[state] < 20 {
+		if met[state] < testutil.Rounds(20, 10) {
 			t.Errorf("only %d answers were %s", met[state], state)
 		}
 	}
-	if locked < 20 {
+	if locked < testutil.Rounds(20, 10) {
 		t.Errorf("only %d writes met a lock", locked)
 	}
 }

@@ -15,7 +15,7 @@ import (
 // that different elements often satisfy one comparison each.
 func TestMultikeyPlansFindWhatMatches(t *testing.T) {
 	together := 0
-	for n := range *queries {
+	for n := range queries() {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
 		v := func() string { return r.of("1", "1", "2", "2", "null") }
 		inner := func() string { return fmt.Sprintf(`{"x":%s,"y":%s}`, v(), v()) }
@@ -54,7 +54,7 @@ func TestMultikeyPlansFindWhatMatches(t *testing.T) {
 			}
 		}
 	}
-	if *queries >= 4_000 && together < 20 {
+	if queries() >= 4_000 && together < 20 {
 		t.Errorf("only %d plans bounded two fields of one array", together)
 	}
 }
@@ -62,7 +62,7 @@ func TestMultikeyPlansFindWhatMatches(t *testing.T) {
 // TestMultikeyDecides: a comparison that holds for a key of a multikey index holds for its document.
 func TestMultikeyDecides(t *testing.T) {
 	decided, exact := 0, 0
-	for n := range *queries / 4 {
+	for n := range queries() / 4 {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
 		c := trial{t: t, all: []indexed{{Index: Index{Index: r.index(t, `{"a":{"$exists":true}}`, nil)}}}}
 		for len(c.docs) < 12 {
@@ -88,7 +88,7 @@ func TestMultikeyDecides(t *testing.T) {
 			}
 		}
 	}
-	if t.Logf("%d plans were decided, %d of them exact", decided, exact); *queries >= 4_000 && (decided < 30 || exact < 5) {
+	if t.Logf("%d plans were decided, %d of them exact", decided, exact); queries() >= 4_000 && (decided < 30 || exact < 5) {
 		t.Error("too few")
 	}
 }

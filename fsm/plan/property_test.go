@@ -18,9 +18,11 @@ import (
 )
 
 var (
-	queries = flag.Int("queries", 4_000, "how many random queries TestPlansFindWhatMatches tries")
-	seed    = flag.Uint64("seed", 1, "its first seed")
+	queriesFlag = flag.Int("queries", 4_000, "how many random queries TestPlansFindWhatMatches tries")
+	seed        = flag.Uint64("seed", 1, "its first seed")
 )
+
+func queries() int { return testutil.Rounds(*queriesFlag, 1200) }
 
 // some makes documents, filters and indexes over few names and values, so that everything
 // meets everything.
@@ -413,7 +415,7 @@ func TestPlansFindWhatMatches(t *testing.T) {
 	used, exact, ordered, unions, both, covered, stored, found := 0, 0, 0, 0, 0, 0, 0, 0
 	partials, elements, negations, collated := 0, 0, 0, 0
 	multikey := 0 // decided plans
-	for n := range *queries {
+	for n := range queries() {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
 		plain := r.IntN(2) == 0 // documents without arrays
 		c := trial{t: t}
@@ -473,12 +475,12 @@ func TestPlansFindWhatMatches(t *testing.T) {
 		}
 		stored += c.stored
 	}
-	t.Logf("of %d queries there were %d plans with indexes: %d exact, %d ordered, %d unions, %d intersections, %d covered, where %d entries told what they store; they had to find %d documents", *queries, used, exact, ordered, unions, both, covered, stored, found)
+	t.Logf("of %d queries there were %d plans with indexes: %d exact, %d ordered, %d unions, %d intersections, %d covered, where %d entries told what they store; they had to find %d documents", queries(), used, exact, ordered, unions, both, covered, stored, found)
 	t.Logf("%d used a partial index, %d two fields of a multikey index, %d a negation, and %d the order of a collation", partials, elements, negations, collated)
-	if t.Logf("a multikey index decided the filter %d times", multikey); *queries >= 4_000 && multikey < 10 {
+	if t.Logf("a multikey index decided the filter %d times", multikey); queries() >= 4_000 && multikey < 10 {
 		t.Error("too few")
 	}
-	if *queries >= 4_000 && (negations < 50 || collated < 10 || partials < 50 || elements < 3 || exact < 50 || ordered < 50 || unions < 8 || both < 10 || covered < 50 || stored < 500 || found < 250) {
+	if queries() >= 4_000 && (negations < 50 || collated < 10 || partials < 50 || elements < 3 || exact < 50 || ordered < 50 || unions < 8 || both < 10 || covered < 50 || stored < 500 || found < 250) {
 		t.Error("too few of one kind: the test does not look at what it should")
 	}
 }
@@ -486,7 +488,7 @@ func TestPlansFindWhatMatches(t *testing.T) {
 // TestLongOr: a long $or matches the documents that one of its branches matches, and its plans find them.
 func TestLongOr(t *testing.T) {
 	unions := 0
-	for n := range *queries / 20 {
+	for n := range queries() / 20 {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
 		var opts query.Options
 		if n%3 == 0 {
@@ -531,7 +533,7 @@ func TestLongOr(t *testing.T) {
 			c.check(&p)
 		}
 	}
-	if *queries >= 4_000 && unions < 20 {
+	if queries() >= 4_000 && unions < 20 {
 		t.Errorf("only %d queries used the indexes", unions)
 	}
 }
@@ -602,7 +604,7 @@ func TestListsByIndex(t *testing.T) {
 // TestPartialFilterMatchesAsAQuery: a unique index constrains exactly the documents that its filter
 // matches, and a query with the same filter can use the index.
 func TestPartialFilterMatchesAsAQuery(t *testing.T) {
-	for n := range *queries {
+	for n := range queries() {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
 		text := r.partial(0)
 		x, err := index.New(&api.IndexSpec{Fields: []api.IndexField{{Path: "q"}}, Partial: raw(t, text), Version: index.Version2})

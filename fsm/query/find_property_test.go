@@ -303,7 +303,8 @@ func TestFindsAgainstNaive(t *testing.T) {
 	m := maker{rand.New(rand.NewPCG(testutil.Seed(t), 3))}
 	const perCollection = 20
 	shown := 0
-	for range *finds / perCollection {
+	total := testutil.Rounds(*finds, 1500)
+	for range total / perCollection {
 		var plain []doc.Ordered
 		var stored []row
 		for i := range 10 {
@@ -331,7 +332,7 @@ func TestFindsAgainstNaive(t *testing.T) {
 			}
 		}
 	}
-	if shown < *finds/2 {
-		t.Errorf("%d queries show %d documents: too few test anything", *finds, shown)
+	if shown < total/2 {
+		t.Errorf("%d queries show %d documents: too few test anything", total, shown)
 	}
 }

@@ -27,6 +27,24 @@ func Seed(t testing.TB) uint64 {
 	return seed
 }
 
+// Rounds returns all, or few under -short.
+func Rounds[T int | int64 | uint64](all, few T) T {
+	if testing.Short() {
+		return min(all, few)
+	}
+	return all
+}
+
+// Sample returns all cases, or every third under -short.
+func Sample[T any](all []T) (cases []T) {
+	for i, c := range all {
+		if i%3 == 0 || !testing.Short() {
+			cases = append(cases, c)
+		}
+	}
+	return cases
+}
+
 // CPUTime returns the CPU time that the process uses while f runs, so the test must not be parallel. The result
 // is at least a millisecond, so that it can be a divisor.
 func CPUTime(f func()) time.Duration {

@@ -22,6 +22,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -363,7 +364,7 @@ func TestEveryMoment(t *testing.T) {
 	met := map[string]int{}
 	large, many := fileBytes, filesAtOnce
 	defer func() { fileBytes, filesAtOnce = large, many }()
-	for seed := range uint64(24) {
+	for seed := range testutil.Rounds[uint64](24, 6) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		if fileBytes, filesAtOnce = large, many; seed%4 == 1 {
 			fileBytes, filesAtOnce = 60, 12
@@ -468,7 +469,7 @@ func TestEveryMoment(t *testing.T) {
 	}
 	t.Log(met)
 	for _, what := range []string{"restored", "refused", "interrupted", "changes expired", "dropped between", "expired"} {
-		if met[what] < 5 {
+		if met[what] < testutil.Rounds(5, 1) {
 			t.Errorf("%s: only %d times", what, met[what])
 		}
 	}

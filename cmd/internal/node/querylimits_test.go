@@ -13,6 +13,9 @@ import (
 
 // TestLargeRequestsAreServed: requests within MongoDB's limits are served, and those past them have its codes.
 func TestLargeRequestsAreServed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("stores 18 MB on three nodes")
+	}
 	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
@@ -41,6 +44,9 @@ func TestLargeRequestsAreServed(t *testing.T) {
 
 // TestLargeSortScansTwice: a find that sorts without an index does not scan the collection for every page.
 func TestLargeSortScansTwice(t *testing.T) {
+	if testing.Short() {
+		t.Skip("sorts 40 MB")
+	}
 	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)

@@ -16,13 +16,16 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/fsm/testutil"
 	. "github.com/impossibledb/idb/router/routertest"
 )
 
 var (
-	indexQueries = flag.Int("index-queries", 150, "how many random queries TestFindByIndex compares")
-	indexSeed    = flag.Uint64("index-seed", 3, "its seed")
+	indexQueriesFlag = flag.Int("index-queries", 150, "how many random queries TestFindByIndex compares")
+	indexSeed        = flag.Uint64("index-seed", 3, "its seed")
 )
+
+func indexQueries() int { return testutil.Rounds(*indexQueriesFlag, 50) }
 
 // anything makes random documents, queries and indexes.
 type anything struct{ *rand.Rand }
@@ -138,7 +141,7 @@ func TestFindByIndex(t *testing.T) {
 		c.CreateIndex(t, "items", By(field))
 	}
 	used, ordered, fewer, both, covered := 0, 0, 0, 0, 0
-	for n := range *indexQueries {
+	for n := range indexQueries() {
 		if n%10 == 0 {
 			spec := randomIndexes[r.IntN(len(randomIndexes))]
 			var info api.IndexInfo
@@ -217,8 +220,8 @@ func TestFindByIndex(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d queries: groups used an index %d times, %d times in the sort's order, %d times several together, %d times its entries alone; %d queries looked at less than half of the documents", *indexQueries, used, ordered, both, covered, fewer)
-	if *indexQueries >= 150 && (used < 100 || ordered < 10 || both < 10 || covered < 10 || fewer < 25) {
+	t.Logf("%d queries: groups used an index %d times, %d times in the sort's order, %d times several together, %d times its entries alone; %d queries looked at less than half of the documents", indexQueries(), used, ordered, both, covered, fewer)
+	if indexQueries() >= 150 && (used < 100 || ordered < 10 || both < 10 || covered < 10 || fewer < 25) {
 		t.Error("too few queries used an index: the test does not look at what it should")
 	}
 }

@@ -400,7 +400,7 @@ func TestFindByIndexWhileLearning(t *testing.T) {
 	}
 	c.CreateIndex(t, "items", api.IndexSpec{Name: "stored", Fields: By("city").Fields, Include: []string{"n", "tags"}})
 	changed := 0
-	for n := range *indexQueries / 2 {
+	for n := range indexQueries() / 2 {
 		put(3)
 		q := api.FindRequest{Collection: "items", Filter: Value(t, fmt.Sprintf(`{"$and":[%s,%s]}`, r.filter(1), r.filter(2))), MaxDocs: uint32(r.IntN(2) * (5 + r.IntN(20)))}
 		q.Sort = Value(t, r.of("", "", `{"n":1}`, `{"n":-1}`, `{"city":-1}`, `{"city":1,"n":-1}`, `{"tags":1}`, `{"_id":-1}`))
@@ -449,8 +449,8 @@ func TestFindByIndexWhileLearning(t *testing.T) {
 		changed += min(1, max(0, len(plans)-1))
 	}
 	s := planStats(c)
-	t.Logf("%d trials and %d promotions; %d of %d queries changed their index", s.Trials, s.Promotions, changed, *indexQueries/2)
-	if *indexQueries >= 150 && (s.Trials < 300 || s.Promotions < 100 || changed < 8) {
+	t.Logf("%d trials and %d promotions; %d of %d queries changed their index", s.Trials, s.Promotions, changed, indexQueries()/2)
+	if indexQueries() >= 150 && (s.Trials < 300 || s.Promotions < 100 || changed < 8) {
 		t.Error("too little was learned for the test to mean much")
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/testutil"
 	"github.com/impossibledb/idb/router/memory"
 )
 
@@ -53,7 +54,7 @@ func TestAmplificationIsRejected(t *testing.T) {
 		return computing(`{"$type":{"$reduce":{"input":{"$range":[0,40]},"initialValue":` + first + `,"in":` + in + `}}}`)
 	}
 	const unwound, large = `{"$unwind":"$v"},`, `{"$set":{"text":{"$map":{"input":{"$range":[0,40]},"in":"$text"}}}},`
-	for _, tc := range []struct {
+	for _, tc := range testutil.Sample([]struct {
 		name, stages string
 		code         int32
 	}{
@@ -84,7 +85,7 @@ func TestAmplificationIsRejected(t *testing.T) {
 		{"lookups", repeated(100, `{"$lookup":{"from":"one","pipeline":[`+large[:len(large)-1]+`],"as":"l#"}}`), 0},
 		{"variables", `{"$lookup":{"from":"many","let":{` + repeated(2000, `"v#":"$text"`) + `},"pipeline":[],"as":"l"}}`, 146},
 		{"facet", `{"$facet":{"f":[` + unwound[:len(unwound)-1] + `]}}`, 10334},
-	} {
+	}) {
 		t.Run(tc.name, func(t *testing.T) {
 			const size = 256 << 20
 			env := &Env{Store: store, Budget: memory.NewPool(size), Dir: t.TempDir()}
@@ -105,7 +106,7 @@ func TestAmplificationIsRejected(t *testing.T) {
 func TestLargeButOrdinary(t *testing.T) {
 	store := amplifiable(t)
 	const tenThousand = `{"$range":[10000,20000]}`
-	for _, tc := range []struct{ name, from, stages, want string }{
+	for _, tc := range testutil.Sample([]struct{ name, from, stages, want string }{
 		{"flatten", "one", computing(`{"$size":{"$reduce":{"input":` + tenThousand + `,"initialValue":[],"in":{"$concatArrays":["$$value",["$$this"]]}}}}`), "10000"},
 		{"join", "one", computing(`{"$strLenBytes":{"$reduce":{"input":` + tenThousand + `,"initialValue":"","in":{"$concat":["$$value",",",{"$toString":"$$this"}]}}}}`), "60000"},
 		{"temporary values", "one", computing(`{"$sum":{"$map":{"input":{"$range":[0,200]},"in":{"$strLenBytes":{"$concat":["$text","b"]}}}}}`), "200000200"},
@@ -115,7 +116,7 @@ func TestLargeButOrdinary(t *testing.T) {
 		{"growing window", "many", `{"$setWindowFields":{"sortBy":{"_id":1},"output":{"a":{"$push":"$text","window":{"documents":["unbounded",0]}}}}},{"$skip":1999},` + computing(`{"$size":"$a"}`), "2000"},
 		{"unwind", "one", `{"$unwind":"$v"},{"$group":{"_id":0,"n":{"$sum":"$v"},"t":{"$first":"$text"}}},` + computing(`"$n"`), "1999000"},
 		{"repeated local values", "one", `{"$project":{"k":{"$map":{"input":{"$range":[0,100000]},"in":null}}}},{"$lookup":{"from":"many","localField":"k","foreignField":"none","as":"l"}},` + computing(`{"$size":"$l"}`), "2000"},
-	} {
+	}) {
 		t.Run(tc.name, func(t *testing.T) {
 			var got []doc.Raw
 			var err error

@@ -99,6 +99,9 @@ func TestGroupedEarly(t *testing.T) {
 
 // TestJoinLarge: 100 MiB are what one document may find, not what all those find that look at a time.
 func TestJoinLarge(t *testing.T) {
+	if testing.Short() {
+		t.Skip("joins 120 MiB")
+	}
 	store := collections{t: t, all: map[string][]doc.Raw{}}
 	store.cost.some, store.cost.all = time.Millisecond, time.Hour
 	pad := strings.Repeat("x", 30<<20)
@@ -121,6 +124,9 @@ func TestJoinLarge(t *testing.T) {
 
 // TestJoinManyValues: documents with long arrays of references look in smaller batches.
 func TestJoinManyValues(t *testing.T) {
+	if testing.Short() {
+		t.Skip("joins 100,000 values")
+	}
 	store := collections{t: t, all: map[string][]doc.Raw{}}
 	store.cost.some, store.cost.all = time.Millisecond, time.Hour
 	const documents, each = 256, 400

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 // ledger is a database of lists and of numbered documents under transactions,
@@ -215,10 +217,10 @@ func runLedger(seed int64, bug string) []Transaction {
 // TestPlantedTransactions: a healthy ledger passes with every seed, and each
 // bug is caught and called by its name.
 func TestPlantedTransactions(t *testing.T) {
-	const seeds = 40
+	seeds := testutil.Rounds(40, 10)
 	for _, c := range []struct {
 		bug   string
-		least int      // seeds that must catch it
+		least int      // of 40 seeds, those that must catch it
 		names []string // each must be among what is found, over all seeds
 	}{
 		{"", 0, nil},
@@ -246,8 +248,8 @@ func TestPlantedTransactions(t *testing.T) {
 					checkCycle(t, a)
 				}
 			}
-			if caught < c.least {
-				t.Errorf("caught with %d of %d seeds, want at least %d", caught, seeds, c.least)
+			if least := c.least * seeds / 40; caught < least {
+				t.Errorf("caught with %d of %d seeds, want at least %d", caught, seeds, least)
 			}
 			for _, n := range c.names {
 				if names[n] == 0 {

@@ -11,8 +11,10 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/xdg-go/scram"
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
@@ -20,6 +22,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/login"
+	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/cmd/internal/cli"
 	"github.com/impossibledb/idb/cmd/internal/proof/sim"
 	"github.com/impossibledb/idb/cmd/internal/transfer"
@@ -58,18 +62,47 @@ func (w *world) newClusterWithClock(offset time.Duration) *cluster {
 	c.sim.Node(name + "-n1").Jump(offset)
 	w.check(c.sim.Form(w.ctx))
 
-	login := []client.Option{client.WithDialer(c.dial)}
+	opts := []client.Option{client.WithDialer(c.dial)}
 	if w.needsUsers() {
 		w.check(os.WriteFile(w.dir+"/password", []byte(password), 0o600))
-		c.must("user create admin --role admin --password-file " + w.dir + "/password")
+		c.createUser("admin", "admin")
 		c.user = "admin"
-		c.must("user create ada --role reader --role writer --password-file " + w.dir + "/password")
-		login = append(login, client.WithUser(c.user, password))
+		c.createUser("ada", "reader", "writer")
+		opts = append(opts, client.WithUser(c.user, password))
 	}
 	var err error
-	c.db, err = client.Dial(w.ctx, c.addr(), login...)
+	c.db, err = client.Dial(w.ctx, c.addr(), opts...)
 	w.check(err)
 	return c
+}
+
+// cheapCredentials have the fewest iterations that a cluster accepts, because every command logs in.
+var cheapCredentials = sync.OnceValues(func() (api.Credentials, error) {
+	factors := scram.KeyFactors{Salt: "salt of the matrix", Iters: 4096}
+	user, err := scram.SHA256.NewClient("any", password, "")
+	if err != nil {
+		return api.Credentials{}, err
+	}
+	keys, err := user.GetStoredCredentialsWithError(factors)
+	return api.Credentials{Salt: []byte(factors.Salt), Iterations: uint32(factors.Iters), StoredKey: keys.StoredKey, ServerKey: keys.ServerKey}, err
+})
+
+func (c *cluster) createUser(name string, roles ...string) {
+	w := c.w
+	socket, err := c.dial(w.ctx, c.addr())
+	w.check(err)
+	conn := wire.NewConn(socket, wire.ConnOptions{})
+	defer conn.Close()
+	hello, err := conn.Handshake(w.ctx, api.Hello{Client: "matrix"})
+	w.check(err)
+	if c.user != "" {
+		w.check(login.Do(w.ctx, conn, c.user, password))
+	}
+	req := api.AccessRequest{Change: api.AccessCreateUser, User: api.User{Name: name, Roles: roles}, RequestID: api.RequestID{Time: hello.Now}}
+	copy(req.RequestID.Random[:], name)
+	req.Credentials, err = cheapCredentials()
+	w.check(err)
+	w.check(conn.Do(w.ctx, api.KindAccess, &req, new(api.AccessReply)))
 }
 
 func (c *cluster) close() {
@@ -117,6 +150,8 @@ func (c *cluster) run(user, database, collection, command, input string) result 
 		return resultOf(c.mongo(database, args[1]))
 	case args[0] == "policy" && strings.HasPrefix(args[2], "{"):
 		return resultOf("", c.setPolicy(collection, args[1], args[2]))
+	case args[0] == "fill":
+		return resultOf("", c.put(collection, args[1], args[2]))
 	case args[0] == "clone":
 		_, err := c.db.CloneCollection(c.w.ctx, args[1], args[2])
 		return resultOf("", err)
@@ -158,6 +193,14 @@ func (c *cluster) mongo(database, text string) (string, error) {
 	defer driver.Disconnect(c.w.ctx)
 	reply, err := driver.Database(database).RunCommand(c.w.ctx, command).Raw()
 	return reply.String(), err
+}
+
+// put is the command put without the cost of parsing it and connecting.
+func (c *cluster) put(collection, id, text string) error {
+	body, err := doc.FromJSON([]byte(text))
+	c.w.check(err)
+	_, err = c.db.Collection(collection).Put(c.w.ctx, id, body)
+	return err
 }
 
 func (c *cluster) setPolicy(collection, kind, text string) error {

@@ -198,7 +198,7 @@ func TestCombinations(t *testing.T) {
 	general := slices.DeleteFunc(slices.Clone(operations), func(op operation) bool { return op.only != nil })
 	combinations, tried := 60, len(general)
 	if testing.Short() {
-		combinations, tried = 10, 5
+		combinations, tried = 6, 4
 	}
 	known := readCells(t, "known-failures.txt")
 	seed := testutil.Seed(t)

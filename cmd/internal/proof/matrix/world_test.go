@@ -254,7 +254,7 @@ func newDocument(id string, n int, owner, tag, parent string) string {
 		`"maker":"m","parent":%[5]q}`, n, id, tag, owner, parent)
 }
 
-var put = []sample.Step{sample.Run("put $C $ID '$DOC'")}
+var put = []sample.Step{sample.Run("fill $ID '$DOC'")}
 
 // insertion returns the steps by which the samples add a document.
 func (w *world) insertion() []sample.Step {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 var seeds = flag.Int("seeds", len(variants), "pairs of clusters; each gets requestsPerSeed requests")
@@ -72,7 +73,7 @@ func compare(t *testing.T, seed uint64, total *tally) {
 		t.Fatal("the clusters do not differ")
 	}
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
-	for requests, differences := 0, 0; requests < requestsPerSeed; {
+	for requests, differences := 0, 0; requests < testutil.Rounds(requestsPerSeed, 150); {
 		if d.oneIn(6) {
 			change := d.Uint64()
 			for _, w := range worlds {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 var (
@@ -36,10 +37,7 @@ func play(t *testing.T, g ring, enough int, meet ...string) {
 		}
 		return
 	}
-	runs := cmp.Or(*seeds, enough)
-	if testing.Short() {
-		runs = min(runs, 150)
-	}
+	runs := testutil.Rounds(cmp.Or(*seeds, enough), 60)
 	// Machines are large and short-lived; what lives on is small.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	began := time.Now()
@@ -113,6 +111,9 @@ func TestLooks(t *testing.T) {
 
 // TestTransactionMistakes breaks each rule of the protocol, and sees it caught.
 func TestTransactionMistakes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("tests the checker, with thousands of runs")
+	}
 	for m := noMistake + 1; m < lastMistake; m++ {
 		t.Run(mistakeNames[m], func(t *testing.T) {
 			t.Parallel()

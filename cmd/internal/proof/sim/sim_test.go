@@ -156,7 +156,7 @@ func TestSeeds(t *testing.T) {
 	if *seedFlag != 0 {
 		first, n = *seedFlag, 1
 	} else if testing.Short() {
-		n = min(n, 4)
+		n = min(n, 2)
 	}
 	names := workload.DefaultNames()
 	if *loadFlag != "" {
@@ -213,7 +213,7 @@ func again(seed uint64) string {
 
 // shortScenarios are the scenarios of make test.
 var shortScenarios = []string{
-	"all-clocks-jump-by-years", "disk-full-and-power-lost", "disks-lost-one-after-the-other", "driver-edge-cases",
+	"all-clocks-jump-by-years", "disk-full-and-power-lost", "disks-lost-one-after-the-other",
 	"driver-loses-its-answers", "erasures-and-moves", "one-node-loses-power", "only-machine-replaced",
 }
 
