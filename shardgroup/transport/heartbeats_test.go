@@ -154,13 +154,13 @@ func TestIdleGroupSendsNothing(t *testing.T) {
 	_, _ = send(heartbeat)
 	leader.o.Timeout = 20 * time.Millisecond
 	f.mute.Store(true)
-	for since := time.Now(); ; {
-		if _, err := send(idle); err != nil {
-			break
-		}
-		if time.Since(since) > 2*time.Second {
-			t.Fatal("a follower that is silent counts as alive")
-		}
+	leader.mu.Lock()
+	progress := leader.progress["n2@1"]
+	progress.toldAt = progress.toldAt.Add(-time.Minute)
+	leader.progress["n2@1"] = progress
+	leader.mu.Unlock()
+	if _, err := send(idle); err == nil {
+		t.Fatal("a follower that is silent counts as alive")
 	}
 }
 
