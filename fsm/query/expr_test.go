@@ -223,6 +223,9 @@ func TestExpressionLimits(t *testing.T) {
 		`{"$reduce":{"input":{"$range":[0,60]},"initialValue":"aaaaaaaa","in":{"$concat":["$$value","$$value"]}}}`:                                                     "MiB",
 		`{"$map":{"input":{"$range":[0,100000]},"in":{"$size":{"$filter":{"input":{"$range":[0,100000]},"as":"x","cond":{"$eq":["$$x",{"$add":["$$this","$n"]}]}}}}}}`: "steps for one document",
 	} {
+		if testing.Short() && strings.HasPrefix(want, "steps") { // reaching that limit takes seconds
+			continue
+		}
 		x, err := ParseExpression(parse(t, text), Options{})
 		if err == nil {
 			_, err = x.Eval(parse(t, `{"n":1}`), doc.Meta{})

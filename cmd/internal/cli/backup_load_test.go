@@ -29,6 +29,9 @@ type written struct {
 // copies are made. Any moment between the copies is restored as the clients know it:
 // all of a transaction or nothing.
 func TestCopiesUnderLoad(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a load test")
+	}
 	t.Parallel()
 	_, addr := devCluster(t, "--nodes", "3")
 	run := func(at string, args ...string) string {

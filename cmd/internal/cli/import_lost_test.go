@@ -11,6 +11,9 @@ import (
 
 // An import that loses the cluster when a part is loaded does not say that nothing was done.
 func TestImportLosesCluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("imports 20 MB")
+	}
 	t.Parallel()
 	db := start(t, "dev", "--data", t.TempDir(), "--port", "0")
 	db.waitFor(t, "Ctrl-C ends it")

@@ -106,6 +106,9 @@ func contents(t *testing.T, db *mongo.Database) map[string][]string {
 // TestLiveCopy copies a server while it changes. The server is idb, or the MongoDB whose program
 // IDB_TEST_MONGOD names (make test-all PARTS=mongotools).
 func TestLiveCopy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("TestLiveImportLosesNothing is quicker")
+	}
 	t.Parallel()
 	var uri string
 	if program := os.Getenv("IDB_TEST_MONGOD"); program != "" {
@@ -412,6 +415,9 @@ func cutOnce(t *testing.T, server string, after int64) (addr string, cut *atomic
 
 // A connection that breaks while a collection is copied does not end the copy.
 func TestLiveCopyCut(t *testing.T) {
+	if testing.Short() {
+		t.Skip("copies 5,000 documents")
+	}
 	t.Parallel()
 	_, uri := devWithMongo(t)
 	addr, _ := devWithMongo(t)

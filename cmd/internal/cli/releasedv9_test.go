@@ -131,7 +131,10 @@ func TestReleasedEncryptedDirectoryV9(t *testing.T) {
 	config.MasterKey.File = filepath.Join(dir, "master.key")
 	c := startClusterAt(t, dir, writtenV9, config)
 	c.idb("admin", exit.OK, "get", "encrypted", "e1")
-	c.replayV9(false)
+	c.idb("admin", exit.OK, "check")
+	if !testing.Short() { // the plain directory has the same contents
+		c.replayV9(false)
+	}
 }
 
 func TestReleasedBackupV9(t *testing.T) {

@@ -110,6 +110,9 @@ count users
 
 // A transaction in a shell may read for as long as it likes: what is printed is not kept.
 func TestShellReadsMuch(t *testing.T) {
+	if testing.Short() {
+		t.Skip("reads a document of 15 MiB repeatedly")
+	}
 	t.Parallel()
 	_, addr := devCluster(t)
 	env := []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}

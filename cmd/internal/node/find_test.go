@@ -73,6 +73,9 @@ func loadCities(t *testing.T, db *client.DB, letters string) []city {
 // Queries over the cities answer what a loop over the file answers, also while
 // leaders change, and when a node is lost. A group that has no leader is named.
 func TestFindCities(t *testing.T) {
+	if testing.Short() {
+		t.Skip("loads thousands of cities")
+	}
 	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)

@@ -14,6 +14,9 @@ import (
 // TestGlobalIndex: whatever writes a document keeps the index's entries, and queries for one value
 // find what a look at all documents finds.
 func TestGlobalIndex(t *testing.T) {
+	if testing.Short() {
+		t.Skip("router/engine/exec has a quicker test")
+	}
 	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)

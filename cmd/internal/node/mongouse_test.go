@@ -12,6 +12,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/testutil"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -124,6 +125,9 @@ func TestMongoCountOfAll(t *testing.T) {
 var largeTransaction = flag.Int("large.documents", 100_000, "the size of BenchmarkMongoLargeTransaction")
 
 func TestMongoLargeTransaction(t *testing.T) {
+	if testing.Short() {
+		t.Skip("writes 10,500 documents")
+	}
 	t.Parallel()
 	largeTransactions(t, 10_500)
 }
@@ -312,7 +316,7 @@ func TestMongoRuns(t *testing.T) {
 			db = "admin"
 		}
 		command := session(tc.ask, db, fmt.Sprintf(`,"txnNumber":{"$numberLong":"%d"}`, i+1))
-		for attempt, ask := range []func(string) string{one, other, one} {
+		for attempt, ask := range []func(string) string{one, other, one}[:testutil.Rounds(3, 2)] {
 			before, _ := commits(t, d)
 			if got := operationTime.ReplaceAllString(ask(command), ""); !regexp.MustCompile(tc.want).MatchString(got) {
 				t.Errorf("attempt %d of command %d\n got  %.300s\n want %s", attempt+1, i, got, tc.want)

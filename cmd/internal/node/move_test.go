@@ -165,6 +165,9 @@ func pauseFor(ctx context.Context, d time.Duration) bool {
 // A shard group that is taken away leaves its documents with the others. Whoever listed it before
 // finds no audit records there; a group that never was is an error.
 func TestGroupGoes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("moves most partitions")
+	}
 	t.Parallel()
 	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 1, Shards: 3}, nil)
 	if err != nil {

@@ -335,6 +335,9 @@ func TestUniqueTransactions(t *testing.T) {
 // Many clients, through all nodes, want few values for few documents, by single
 // writes and by transactions, and some of them under one request ID twice.
 func TestUniqueConcurrently(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a load test")
+	}
 	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)

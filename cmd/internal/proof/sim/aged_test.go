@@ -18,6 +18,9 @@ import (
 // retention, while leaders change and everything that it reads is written anew,
 // deleted and collected.
 func TestLongScans(t *testing.T) {
+	if testing.Short() {
+		t.Skip("scans a large collection")
+	}
 	p, err := ParsePlan(`
 nodes 3
 load aged

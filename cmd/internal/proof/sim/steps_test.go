@@ -5,6 +5,9 @@ import "testing"
 // TestStepsAreHeard: machines and replicas come and go in every way, and the simulator
 // hears of each kind of step. Without that no machine would die by one.
 func TestStepsAreHeard(t *testing.T) {
+	if testing.Short() {
+		t.Skip("tests the simulator, with many changes of members")
+	}
 	p, err := ParsePlan(`
 nodes 3
 spares 2

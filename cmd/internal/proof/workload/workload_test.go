@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/node"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 // startDev is a cluster in this process: its addresses.
@@ -115,15 +116,12 @@ func enough(all map[string]Counts, answers int64) bool {
 // answers nobody waits for, and its collections are gone afterwards.
 func TestHealthy(t *testing.T) {
 	dbs := dial(t, "idb://"+strings.Join(startDev(t, 3), ","))
-	ws, err := New(Options{Prefix: "scratch", PerDocument: 200})
+	ws, err := New(Options{Prefix: "scratch", PerDocument: 200}, testutil.Sample(DefaultNames())...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx := t.Context()
-	operations := 80
-	if testing.Short() {
-		operations = 24
-	}
+	operations := testutil.Rounds(80, 24)
 	l, err := Start(ctx, dbs, LoadOptions{Operations: operations, Impatience: 0.05, Seed: 3}, ws...)
 	if err != nil {
 		t.Fatal(err)
