@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/impossibledb/idb/fsm/testutil/race"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -56,7 +57,7 @@ func TestCatalogChangeCost(t *testing.T) {
 		return slices.Min(costs) // the others include work of the storage engine's goroutines
 	}
 	small, large := cost(50), cost(5000)
-	if t.Logf("%d and %d bytes", small, large); large > 2*small {
+	if t.Logf("%d and %d bytes", small, large); large > 2*small && !race.Enabled {
 		t.Error("the cost grows with the number of collections")
 	}
 }

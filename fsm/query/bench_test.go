@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil/race"
 )
 
 // benchBody is a document of 1 KiB.
@@ -121,7 +122,7 @@ func TestMatchAllocates(t *testing.T) {
 		if ok, err := f.Match(body, doc.Meta{ID: "u1"}); !ok || err != nil {
 			t.Errorf("%s: %v, %v", text, ok, err)
 		}
-		if n := testing.AllocsPerRun(100, func() { _, _ = f.Match(body, doc.Meta{ID: "u1"}) }); n >= 1 {
+		if n := testing.AllocsPerRun(100, func() { _, _ = f.Match(body, doc.Meta{ID: "u1"}) }); n >= 1 && !race.Enabled {
 			t.Errorf("%s: %v allocations", text, n)
 		}
 	}

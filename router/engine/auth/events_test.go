@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -49,9 +50,10 @@ func TestEventFlood(t *testing.T) {
 func TestEventSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		full, sent := true, []string{}
+		var freed atomic.Bool
+		var sent []string
 		e := events{now: func() uint64 { return 7 }, send: func(_ context.Context, records []audit.Record) error {
-			if full {
+			if !freed.Load() {
 				return &api.Error{Code: api.CodeDiskFull}
 			}
 			for _, r := range records {
@@ -62,9 +64,10 @@ func TestEventSentAgain(t *testing.T) {
 		start := func(f func(context.Context)) bool { go f(ctx); return true }
 		e.note(audit.Record{Collection: "a"}, start)
 		time.Sleep(time.Minute)
-		full = false
+		freed.Store(true)
 		e.note(audit.Record{Collection: "b"}, start)
 		time.Sleep(time.Minute)
+		synctest.Wait()
 		if slices.Sort(sent); !slices.Equal(sent, []string{"a", "b"}) {
 			t.Errorf("sent: %v", sent)
 		}

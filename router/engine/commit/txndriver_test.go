@@ -82,7 +82,9 @@ func TestDriverGoesOn(t *testing.T) {
 
 // A transaction may touch more partitions of a group on another node, and bring more bytes, than one
 // request takes.
-func TestDriverManyPartitions(t *testing.T) {
+func TestDriverManyPartitions(t *testing.T) { InVirtualTime(t, testDriverManyPartitions) }
+
+func testDriverManyPartitions(t *testing.T) {
 	c := NewSizedCluster(t, 2, 2, 1, 2503)
 	c.Put("n1", "users", "a", M{})
 	v := c.Places.View()
@@ -111,7 +113,9 @@ func TestDriverManyPartitions(t *testing.T) {
 
 // What a transaction has read and writes in one group may be more than one command takes. Then the
 // group's partitions prepare one by one.
-func TestCommitTooLongForOneCommand(t *testing.T) {
+func TestCommitTooLongForOneCommand(t *testing.T) { InVirtualTime(t, testCommitTooLongForOneCommand) }
+
+func testCommitTooLongForOneCommand(t *testing.T) {
 	c := NewFakeCluster(t, 1, 1)
 	c.Put("n1", "users", "a", M{})
 	r := c.Nodes["n1"].Router

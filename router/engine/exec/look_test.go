@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
@@ -97,16 +98,12 @@ func TestSmallFindLooksAgain(t *testing.T) {
 		{`{"_id":"nobody"}`, "other", `{"city":"Ems"}`, 1, nil, 1},
 		{`{"_id":"new"}`, "new", `{"city":"Ems"}`, 5, []string{"new"}, 0},
 	} {
-		left, looks := tc.times, 0
+		var seconds atomic.Int64 // the groups look concurrently
 		for _, core := range c.Groups {
 			core.Looks = func(second bool) {
-				if !second {
+				if !second || int(seconds.Add(1)) > tc.times {
 					return
 				}
-				if looks++; left == 0 {
-					return
-				}
-				left--
 				if _, err := c.Write("n1", &api.WriteRequest{Collection: "items", Items: []api.WriteItem{{Op: api.OpPut, ID: tc.id, Body: Value(t, tc.document)}}}); err != nil {
 					t.Error(err)
 				}
@@ -119,7 +116,7 @@ func TestSmallFindLooksAgain(t *testing.T) {
 		if got := IdsOf(docs); !slices.Equal(got, tc.found) {
 			t.Errorf("%s while %s is written as %s: %v, want %v", tc.filter, tc.id, tc.document, got, tc.found)
 		}
-		if (last.Time == 0) != (tc.looks > 0) || tc.looks > 0 && looks != tc.looks {
+		if looks := int(seconds.Load()); (last.Time == 0) != (tc.looks > 0) || tc.looks > 0 && looks != tc.looks {
 			t.Errorf("%s while %s is written as %s: %d looks, at time %d; want %d", tc.filter, tc.id, tc.document, looks, last.Time, tc.looks)
 		}
 	}
