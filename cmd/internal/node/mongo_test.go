@@ -15,14 +15,21 @@ import (
 	"github.com/impossibledb/idb/client/doc/bson"
 )
 
-// mongoClient sends commands as MongoDB's drivers do.
+// mongoClient sends commands as MongoDB's drivers do. It connects for the first one, because a node closes a
+// connection that stays silent for its first ten seconds.
 func mongoClient(t testing.TB, addr string) func(command string) string {
-	t.Helper()
-	conn, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
+	var ask func(string) string
+	return func(command string) string {
+		t.Helper()
+		if ask == nil {
+			conn, err := net.Dial("tcp", addr)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ask = mongoClientOver(t, conn)
+		}
+		return ask(command)
 	}
-	return mongoClientOver(t, conn)
 }
 
 // mongoFrame is a command as a driver sends it.
