@@ -32,7 +32,7 @@ demo: build ## three nodes with the cities of the world, until Ctrl-C (DEMO_ONCE
 LONGEST := ./shardgroup $(addprefix ./cmd/internal/,node proof/matrix cli proof/chaos proof/workload proof/sim)
 
 .PHONY: test
-test: build ## the tests of every Go package (nine minutes on two cores)
+test: build ## the tests of every Go package (six minutes on two cores)
 	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GOTEST) -short -p 3 -parallel 3 -timeout 20m \
 		-toolexec 'bash "$(CURDIR)/scripts/keep-linked.sh" "$(CURDIR)/bin/linked"' $(LONGEST) ./...
 
