@@ -140,7 +140,11 @@ func (r *Reader) marked(mark uint64, limit int) string {
 	if !r.takeMark(mark) {
 		return ""
 	}
-	return r.Text(limit)
+	text := r.Text(limit)
+	if text == "" {
+		r.Fail(errors.New("a mark without its field"))
+	}
+	return text
 }
 
 func appendReads(dst []byte, reads []Read) []byte {
@@ -252,10 +256,14 @@ func (r *Reader) ranges() []Range {
 	for range n {
 		c := placement.CollectionID(r.Uvarint32())
 		if c == 0 {
-			ranges = append(ranges, Range{
+			keys := Range{
 				Collection: placement.CollectionID(r.Uvarint32()), Index: placement.IndexID(r.Uvarint32()), Traits: r.U8(),
 				From: r.Text(MaxIndexKey), To: r.Text(MaxIndexKey), At: r.Time(),
-			})
+			}
+			if keys.Index == 0 {
+				r.Fail(errors.New("an index range without an index"))
+			}
+			ranges = append(ranges, keys)
 			continue
 		}
 		ranges = append(ranges, Range{Collection: c, Prefix: r.Text(api.MaxIDBytes), From: r.Text(api.MaxIDBytes), To: r.Text(api.MaxIDBytes), At: r.Time()})

@@ -95,6 +95,27 @@ func TestRecords(t *testing.T) {
 	}
 }
 
+// An optional field that is present and empty would be a second encoding of a record without it.
+func TestRecordHasOneEncoding(t *testing.T) {
+	for name, c := range map[string]struct {
+		record    PreparedRecord
+		has, made string
+	}{
+		"index 0":          {PreparedRecord{Ranges: []Range{{Collection: 1, Index: 0x77}}}, "\x77", "\x00"},
+		"empty user":       {PreparedRecord{By: "w"}, "\x01w", "\x00"},
+		"empty provenance": {PreparedRecord{Intents: []Intent{{Collection: 1, Provenance: []byte("w")}}}, "\x01w", "\x00"},
+	} {
+		b := c.record.Append(nil)
+		if err := new(PreparedRecord).Decode(b); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		b = bytes.Replace(b, []byte(c.has), []byte(c.made), 1)
+		if err := new(PreparedRecord).Decode(b); !errors.Is(err, ErrDamaged) {
+			t.Errorf("%s: %x gives %v, want damaged", name, b, err)
+		}
+	}
+}
+
 func TestAnswer(t *testing.T) {
 	for _, a := range []Answer{
 		{State: Committed, At: 9, Duplicate: true},

@@ -150,6 +150,9 @@ func (p *PreparedRecord) Decode(b []byte) error {
 			t.Version, t.Created, t.Body = r.Uvarint(), r.Time(), r.Bytes(api.MaxFrameBytes)
 			if flags&intentProvenance != 0 {
 				t.Provenance = r.Bytes(MaxProvenance)
+				if len(t.Provenance) == 0 {
+					r.Fail(errors.New("an intent without its provenance"))
+				}
 			}
 			if flags&intentLead != 0 {
 				if t.Lead = r.Uvarint32(); t.Lead == 0 {
