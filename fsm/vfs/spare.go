@@ -107,11 +107,10 @@ func (s *Spare) refillLocked() error {
 	}
 	for s.have < sparePieces {
 		name := s.fs.PathJoin(s.dir, pieceName(s.have))
-		f, err := s.fs.Create(name, Unspecified)
+		f, err := create(s.fs, name, Unspecified)
 		if err != nil {
 			return err
 		}
-		_ = private(s.fs, name) // it is empty
 		err = f.Preallocate(0, s.piece)
 		if errors.Is(err, errors.ErrUnsupported) {
 			err = nil // the piece is an inode only
@@ -189,6 +188,29 @@ func private(fs FS, name string) error {
 	return os.Chmod(name, 0o600)
 }
 
+// create is fs.Create with mode 0600. Pebble creates files with 0666.
+func create(fs FS, name string, c WriteCategory) (File, error) {
+	if fs != vfs.Default {
+		return fs.Create(name, c)
+	}
+	if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	return openReadWrite(fs, name, c)
+}
+
+// openReadWrite is fs.OpenReadWrite with mode 0600 for a new file.
+func openReadWrite(fs FS, name string, c WriteCategory, opts ...vfs.OpenOption) (File, error) {
+	if fs == vfs.Default {
+		f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+	}
+	return fs.OpenReadWrite(name, c, opts...)
+}
+
 type guarded struct {
 	FS
 	spare *Spare
@@ -213,11 +235,11 @@ func (g *guarded) file(name string, open func() (File, error)) (f File, err erro
 }
 
 func (g *guarded) Create(name string, c WriteCategory) (File, error) {
-	return g.file(name, func() (File, error) { return g.FS.Create(name, c) })
+	return g.file(name, func() (File, error) { return create(g.FS, name, c) })
 }
 
 func (g *guarded) OpenReadWrite(name string, c WriteCategory, opts ...vfs.OpenOption) (File, error) {
-	return g.file(name, func() (File, error) { return g.FS.OpenReadWrite(name, c, opts...) })
+	return g.file(name, func() (File, error) { return openReadWrite(g.FS, name, c, opts...) })
 }
 
 func (g *guarded) ReuseForWrite(from, to string, c WriteCategory) (File, error) {

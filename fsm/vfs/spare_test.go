@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -137,6 +138,37 @@ func TestGuardedFilesArePrivate(t *testing.T) {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil || info.Mode().Perm() != want {
 			t.Errorf("%s: %v, %v", name, info.Mode().Perm(), err)
+		}
+	}
+}
+
+// A file is private from its creation on: whoever opens it before a change of its mode can go on reading it.
+func TestNewFilesAreNeverReadable(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "a")
+	fs := new(Spare).Guard(OS())
+	var done atomic.Bool
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer done.Store(true)
+	watcher.Go(func() {
+		for !done.Load() {
+			if info, err := os.Stat(name); err == nil && info.Mode().Perm() != 0o600 {
+				t.Errorf("the file had mode %v", info.Mode())
+				return
+			}
+		}
+	})
+	for range 1000 {
+		replaced, err := fs.OpenReadWrite(name, Unspecified)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f, err := fs.Create(name, Unspecified)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(replaced.Close(), f.Close(), fs.Remove(name)); err != nil {
+			t.Fatal(err)
 		}
 	}
 }
