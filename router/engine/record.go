@@ -159,6 +159,10 @@ func (s *Session) awaitRecord(ctx context.Context, id string, ofSession bool) er
 	return err
 }
 
+// clockSpread bounds the delay between two nodes that adopt a jump of the wall clocks. Each reads them every
+// second, and waits a second for the readings. Meanwhile a client may have the new time from the earlier node.
+const clockSpread = 3 * time.Second
+
 // checkRequestTime rejects an ID that could be retried after its session record has expired.
 func (r *Engine) checkRequestTime(ctx context.Context, id api.RequestID) *api.Error {
 	const window = RecordRetention / 4
@@ -170,6 +174,9 @@ func (r *Engine) checkRequestTime(ctx context.Context, id api.RequestID) *api.Er
 			return e
 		}
 		r.Opts.Clock.Observe(largest)
+	}
+	if at > r.Opts.Clock.Now().Add(window) && !router.Pause(ctx, clockSpread) {
+		return api.Refuse(api.CodeUnavailable, "the request ID is ahead of the time of node %s (retry)", r.Opts.Self)
 	}
 	switch {
 	case r.Opts.Clock.Now().Time().Sub(at.Time()).Abs() <= window:

@@ -108,36 +108,68 @@ func testTimestampsFollowTimeOfDay(t *testing.T) {
 	}
 }
 
+// recordedRequests send a request whose outcome is kept in a session record.
+var recordedRequests = map[string]func(context.Context, *Session, api.RequestID) error{
+	"procedure": func(ctx context.Context, s *Session, id api.RequestID) error {
+		_, err := s.TransactOnce(ctx, &api.CallRequest{RequestID: id}, func(*session.Tx) (doc.Raw, error) { return nil, nil })
+		return err
+	},
+	"session write": func(ctx context.Context, s *Session, id api.RequestID) error {
+		_, err := s.writeRecorded(ctx, id, "users", "", func(context.Context, *session.Tx) (api.SessionWriteReply, error) {
+			return api.SessionWriteReply{}, nil
+		})
+		return err
+	},
+}
+
+// restartWithClock gives the node n3 a new engine with its own clock, and returns a session of it.
+func restartWithClock(t *testing.T, c *FakeCluster, clock *hlc.Clock) *Session {
+	n := c.Nodes["n3"]
+	o := n.Router.Opts
+	o.Clock = clock
+	n.Router = NewFakeNode(o)
+	return Component[*Engine](n.Router).SessionOf(auth.Itself(t.Context()))
+}
+
 // The timestamps of a cluster stay ahead after its wall clocks went back, and request IDs follow them.
 func TestRequestIDAheadOfRestartedNode(t *testing.T) {
-	for name, send := range map[string]func(*Session, api.RequestID) error{
-		"procedure": func(s *Session, id api.RequestID) error {
-			_, err := s.TransactOnce(t.Context(), &api.CallRequest{RequestID: id}, func(*session.Tx) (doc.Raw, error) { return nil, nil })
-			return err
-		},
-		"session write": func(s *Session, id api.RequestID) error {
-			_, err := s.writeRecorded(t.Context(), id, "users", "", func(context.Context, *session.Tx) (api.SessionWriteReply, error) {
-				return api.SessionWriteReply{}, nil
-			})
-			return err
-		},
-	} {
-		c := NewFakeCluster(t, 3, 3)
-		c.Clock.Observe(c.Clock.Now().Add(41 * time.Minute))
-		Fill(t, c, "users", []string{"a"}, 0)
-		n := c.Nodes["n3"]
-		o := n.Router.Opts
-		o.Clock = hlc.NewClock(nil)
-		n.Router = NewFakeNode(o)
-		s := Component[*Engine](n.Router).SessionOf(auth.Itself(t.Context()))
-		now := c.Clock.Now()
-		if err := send(s, api.RequestID{Time: uint64(now)}); err != nil {
-			t.Errorf("%s with an ID of the cluster's time: %v", name, err)
-		}
-		for _, off := range []time.Duration{-20 * time.Minute, 20 * time.Minute} {
-			if err := send(s, api.RequestID{Time: uint64(now.Add(off))}); router.CodeOf(err) != api.CodeOutcomeExpired {
-				t.Errorf("%s with an ID that is off by %v: %v", name, off, err)
+	for name, send := range recordedRequests {
+		InVirtualTime(t, func(t *testing.T) {
+			c := NewFakeCluster(t, 3, 3)
+			c.Clock.Observe(c.Clock.Now().Add(41 * time.Minute))
+			Fill(t, c, "users", []string{"a"}, 0)
+			s := restartWithClock(t, c, hlc.NewClock(nil))
+			now := c.Clock.Now()
+			if err := send(t.Context(), s, api.RequestID{Time: uint64(now)}); err != nil {
+				t.Errorf("%s with an ID of the cluster's time: %v", name, err)
 			}
-		}
+			for _, off := range []time.Duration{-20 * time.Minute, 20 * time.Minute} {
+				err := send(t.Context(), s, api.RequestID{Time: uint64(now.Add(off))})
+				if router.CodeOf(err) != api.CodeOutcomeExpired {
+					t.Errorf("%s with an ID that is off by %v: %v", name, off, err)
+				}
+			}
+		})
+	}
+}
+
+// Nodes adopt a jump of the wall clocks at different moments, and a client takes its time from the first.
+func TestRequestIDAheadDuringClockJump(t *testing.T) {
+	const jump = 41 * time.Minute
+	for name, send := range recordedRequests {
+		InVirtualTime(t, func(t *testing.T) {
+			c := NewFakeCluster(t, 3, 3)
+			Fill(t, c, "users", []string{"a"}, 0)
+			adopted := time.Now().Add(1500 * time.Millisecond)
+			s := restartWithClock(t, c, hlc.NewClock(func() time.Time {
+				if time.Now().Before(adopted) {
+					return time.Now()
+				}
+				return time.Now().Add(jump)
+			}))
+			if err := send(t.Context(), s, api.RequestID{Time: uint64(c.Clock.Now().Add(jump))}); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
 	}
 }
