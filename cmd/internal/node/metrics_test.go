@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,6 +27,27 @@ func TestLoadWithoutWaits(t *testing.T) {
 	}
 	if all := m.kinds(); len(all) != 2 || all[0].Kind != "get" || all[1].Kind != "mongo find" {
 		t.Errorf("kinds %v, want get and mongo find", all)
+	}
+}
+
+// A rate needs a sample from before the first request, so a scrape has the kinds that no client has sent.
+func TestScrapeHasUnusedKinds(t *testing.T) {
+	t.Parallel()
+	config := Config{ID: "n1", DataDir: t.TempDir(), ClientAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", HTTPAddr: "127.0.0.1:0"}
+	n, err := Start(t.Context(), config, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	_, text := get(t, "http://"+n.HTTPAddr()+"/metrics")
+	for _, want := range []string{
+		`idb_requests_total{kind="call",outcome="ok",port="client"} 0`,
+		`idb_request_seconds_count{kind="call",port="client"} 0`,
+		`idb_request_bytes_total{direction="in",kind="call",port="client"} 0`,
+	} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the scrape lacks %s", want)
+		}
 	}
 }
 
