@@ -24,6 +24,17 @@ func checkFormat(x *expr, format, known string) error {
 	return nil
 }
 
+// dateNumbers are the parts of a date that a format has as numbers, by their letters.
+var dateNumbers = [...]struct {
+	of    func(time.Time) int
+	width int
+}{
+	'm': {dateParts["$month"], 2}, 'd': {time.Time.Day, 2}, 'j': {time.Time.YearDay, 3},
+	'H': {time.Time.Hour, 2}, 'M': {time.Time.Minute, 2}, 'S': {time.Time.Second, 2},
+	'L': {dateParts["$millisecond"], 3},
+	'w': {dateParts["$dayOfWeek"], 1}, 'u': {isoWeekday, 1}, 'U': {weekOfYear, 2}, 'V': {dateParts["$isoWeek"], 2},
+}
+
 func formatDate(x *expr, t time.Time, format string) (string, error) {
 	out := make([]byte, 0, len(format)+16)
 	pad := func(n, width int) {
@@ -50,29 +61,9 @@ func formatDate(x *expr, t time.Time, format string) (string, error) {
 				return "", x.at.failed(18537, "the year %d has no text: it must be from 0 to 9999", year)
 			}
 			pad(year, 4)
-		case 'm':
-			pad(int(t.Month()), 2)
-		case 'd':
-			pad(t.Day(), 2)
-		case 'H':
-			pad(t.Hour(), 2)
-		case 'M':
-			pad(t.Minute(), 2)
-		case 'S':
-			pad(t.Second(), 2)
-		case 'L':
-			pad(t.Nanosecond()/1e6, 3)
-		case 'j':
-			pad(t.YearDay(), 3)
-		case 'w':
-			pad(int(t.Weekday())+1, 1)
-		case 'u':
-			pad(isoWeekday(t), 1)
-		case 'U':
-			pad(weekOfYear(t), 2)
-		case 'V':
-			_, week := t.ISOWeek()
-			pad(week, 2)
+		case 'm', 'd', 'H', 'M', 'S', 'L', 'j', 'w', 'u', 'U', 'V':
+			number := dateNumbers[format[i]]
+			pad(number.of(t), number.width)
 		case 'b':
 			out = append(out, t.Month().String()[:3]...)
 		case 'B':
@@ -104,12 +95,6 @@ func formatDate(x *expr, t time.Time, format string) (string, error) {
 type errDate string
 
 func (e errDate) Error() string { return string(e) }
-
-// parseDate reads a date in a usual form.
-func parseDate(text string, loc *time.Location) (time.Time, error) {
-	t, _, err := readDate(text, loc)
-	return t, err
-}
 
 var dateLayouts = []string{
 	"2006-1-2", "20060102", "2006/1/2", "1/2/2006", "1/2/06", "2006-Jan-2", "2-Jan-2006", "2.1.2006", "2-1-2006", "Jan 2 2006", "Jan 2, 2006", "January 2 2006", "January 2, 2006", "2 Jan 2006", "2 January 2006", "2006-002", "2006002",

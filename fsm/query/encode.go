@@ -66,14 +66,17 @@ func appendQuery(dst []byte, kind, flags byte, raw doc.Raw, opts *Options) []byt
 	return append(append(append(append(dst, raw...), opts.Let...), opts.Collation...), token...)
 }
 
-// readQuery takes one apart, whose documents lie inside b.
-func readQuery(b []byte, kind byte) (raw doc.Raw, flags byte, opts Options, err error) {
-	raw, _, flags, opts, err = readWhole(b, kind)
-	return raw, flags, opts, err
+// readAs parses a query of a kind that has no flags of its own.
+func readAs[T any](b []byte, kind byte, parse func(doc.Raw, Options) (*T, error)) (*T, error) {
+	raw, _, _, opts, err := readQuery(b, kind)
+	if err != nil {
+		return nil, err
+	}
+	return parse(raw, opts)
 }
 
-// readWhole is readQuery with an update's array filters.
-func readWhole(b []byte, kind byte) (raw, arrays doc.Raw, flags byte, opts Options, err error) {
+// readQuery takes one apart, whose documents lie inside b. arrays are an update's array filters.
+func readQuery(b []byte, kind byte) (raw, arrays doc.Raw, flags byte, opts Options, err error) {
 	damaged := func(why string) (raw, arrays doc.Raw, flags byte, opts Options, err error) {
 		return nil, nil, 0, Options{}, fmt.Errorf("%w: %s", ErrDamaged, why)
 	}
@@ -137,12 +140,9 @@ func (f *Filter) Append(dst []byte) []byte { return appendQuery(dst, kindFilter,
 
 // ReadFilter reads what Append wrote. The filter refers to b.
 func ReadFilter(b []byte) (*Filter, error) {
-	raw, _, opts, err := readQuery(b, kindFilter)
-	if err != nil {
-		return nil, err
-	}
-	opts.Text = true // the sender has checked that
-	return ParseFilter(raw, opts)
+	return readAs(b, kindFilter, func(raw doc.Raw, opts Options) (*Filter, error) {
+		return ParseFilter(raw, opts.WithText()) // the sender has checked that
+	})
 }
 
 // Append appends the sort for another node, which reads it with ReadSort.
@@ -150,11 +150,7 @@ func (s *Sort) Append(dst []byte) []byte { return appendQuery(dst, kindSort, 0, 
 
 // ReadSort reads what Append wrote. The sort refers to b.
 func ReadSort(b []byte) (*Sort, error) {
-	raw, _, opts, err := readQuery(b, kindSort)
-	if err != nil {
-		return nil, err
-	}
-	return parseSort(raw, opts, true)
+	return readAs(b, kindSort, func(raw doc.Raw, opts Options) (*Sort, error) { return parseSort(raw, opts, true) })
 }
 
 // Append appends the projection for another node, which reads it with
@@ -174,13 +170,7 @@ func (p *Projection) Append(dst []byte) []byte {
 func (v *Values) Append(dst []byte) []byte { return appendQuery(dst, kindValues, 0, v.raw, &v.opts) }
 
 // ReadValues reads what Append wrote. The values refer to b.
-func ReadValues(b []byte) (*Values, error) {
-	raw, _, opts, err := readQuery(b, kindValues)
-	if err != nil {
-		return nil, err
-	}
-	return ParseValues(raw, opts)
-}
+func ReadValues(b []byte) (*Values, error) { return readAs(b, kindValues, ParseValues) }
 
 // Append appends the grouping for another node, which reads it with ReadGrouping.
 func (g *Grouping) Append(dst []byte) []byte {
@@ -188,17 +178,11 @@ func (g *Grouping) Append(dst []byte) []byte {
 }
 
 // ReadGrouping reads what Append wrote. The grouping refers to b.
-func ReadGrouping(b []byte) (*Grouping, error) {
-	raw, _, opts, err := readQuery(b, kindGrouping)
-	if err != nil {
-		return nil, err
-	}
-	return ParsePushedGrouping(raw, opts)
-}
+func ReadGrouping(b []byte) (*Grouping, error) { return readAs(b, kindGrouping, ParsePushedGrouping) }
 
 // ReadProjection reads what Append wrote. The projection refers to b.
 func ReadProjection(b []byte) (*Projection, error) {
-	raw, flags, opts, err := readQuery(b, kindProjection)
+	raw, _, flags, opts, err := readQuery(b, kindProjection)
 	if err != nil {
 		return nil, err
 	}
@@ -221,7 +205,7 @@ func (u *Update) Append(dst []byte) []byte {
 // ReadUpdate reads what Append wrote. The update refers to b. filter is what chose
 // the documents, as for ParseUpdate.
 func ReadUpdate(b []byte, filter *Filter) (*Update, error) {
-	raw, arrays, _, opts, err := readWhole(b, kindUpdate)
+	raw, arrays, _, opts, err := readQuery(b, kindUpdate)
 	if err != nil {
 		return nil, err
 	}

@@ -305,9 +305,7 @@ func (e *evaluator) variable(slot int) doc.Raw {
 		}
 		return e.m.document()
 	case slotNow:
-		start := len(e.buf)
-		e.buf = doc.AppendMillis(e.buf, e.now.UnixMilli())
-		return e.since(start)
+		return e.date(e.now.UnixMilli())
 	case slotRemove:
 		return nil
 	}

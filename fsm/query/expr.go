@@ -413,6 +413,15 @@ func (p *parser) arguments(at *place, op *operator, v doc.Raw, depth int) (*expr
 	return x, nil
 }
 
+// mismatch is the result of an operator for an argument of another type than it wants: null if that is null or
+// missing, and otherwise an error.
+func (x *expr) mismatch(v doc.Raw, code int32, want string) (doc.Raw, error) {
+	if nullish(v) {
+		return null, nil
+	}
+	return nil, x.at.failed(code, "%s takes %s, not %s", x.op.name, want, v.Kind().Phrase())
+}
+
 // parameter is a named argument.
 type parameter struct {
 	name    string
@@ -428,31 +437,35 @@ type parameters struct {
 
 // named reads named arguments, in the order of the list; nil: left out.
 func (p *parser) named(at *place, v doc.Raw, depth int, want parameters) (*expr, error) {
-	if v.Kind() != doc.KindMap {
-		return nil, at.bad(want.notMap, "%s takes a document of %s, not %s", at.name, want.names(), v.Kind().Phrase())
-	}
 	x := &expr{shape: shapeCall, args: make([]*expr, len(want.list))}
-next:
+	err := want.each(at, v, func(i int, here *place, arg doc.Raw) (err error) {
+		x.args[i], err = p.expression(here, arg, depth+1)
+		return err
+	})
+	return x, err
+}
+
+// each calls read with every argument and its index in the list, and then checks that none is missing.
+func (w parameters) each(at *place, v doc.Raw, read func(i int, here *place, arg doc.Raw) error) error {
+	if v.Kind() != doc.KindMap {
+		return at.bad(w.notMap, "%s takes a document of %s, not %s", at.name, w.names(), v.Kind().Phrase())
+	}
 	for it := v.Iter(); it.Next(); {
-		name := string(it.Key())
-		for i := range want.list {
-			if want.list[i].name == name {
-				arg, err := p.expression(at.field(name), it.Value(), depth+1)
-				if err != nil {
-					return nil, err
-				}
-				x.args[i] = arg
-				continue next
-			}
+		here := at.field(string(it.Key()))
+		i := slices.IndexFunc(w.list, func(one parameter) bool { return one.name == here.name })
+		if i < 0 {
+			return here.bad(w.unknown, "%s has no such argument: expected %s", at.name, w.names())
 		}
-		return nil, at.field(name).bad(want.unknown, "%s has no such argument: expected %s", at.name, want.names())
-	}
-	for i, one := range want.list {
-		if x.args[i] == nil && one.missing != 0 {
-			return nil, at.bad(one.missing, "%s needs the argument %s", at.name, one.name)
+		if err := read(i, here, it.Value()); err != nil {
+			return err
 		}
 	}
-	return x, nil
+	for _, one := range w.list {
+		if _, ok := doc.Field(v, one.name); !ok && one.missing != 0 {
+			return at.bad(one.missing, "%s needs the argument %s", at.name, one.name)
+		}
+	}
+	return nil
 }
 
 func (w parameters) names() string {

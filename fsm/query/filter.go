@@ -285,7 +285,7 @@ func (p *parser) field(at *place, name string, v doc.Raw, depth int) (*node, err
 // plain is a path with a value: equality, or a regular expression.
 func (p *parser) plain(at *place, where path, v doc.Raw) (*node, error) {
 	if v.Kind() == doc.KindRegex {
-		return p.regexValue(at, where, v)
+		return p.regex(at, where, v, nil)
 	}
 	return p.comparison(at, where, opEq, "$eq", v)
 }
@@ -341,24 +341,22 @@ func (p *parser) tests(at *place, where path, v doc.Raw, depth int) (*node, erro
 	return simplify(all), nil
 }
 
+var testOps = map[string]op{
+	"$eq": opEq, "$gt": opGt, "$gte": opGte, "$lt": opLt, "$lte": opLte,
+	"$bitsAllSet": opBitsAllSet, "$bitsAllClear": opBitsAllClear,
+	"$bitsAnySet": opBitsAnySet, "$bitsAnyClear": opBitsAnyClear,
+}
+
 // test reads one operator for a path; beside is the document it stands in.
 func (p *parser) test(at *place, where path, name string, v, beside doc.Raw, depth int) (*node, error) {
 	switch name {
-	case "$eq":
-		return p.comparison(at, where, opEq, name, v)
+	case "$eq", "$gt", "$gte", "$lt", "$lte":
+		return p.comparison(at, where, testOps[name], name, v)
 	case "$ne":
 		if v.Kind() == doc.KindRegex {
 			return nil, at.bad(codeBadValue, "$ne takes no regular expression: use $not")
 		}
 		return negated(p.comparison(at, where, opEq, name, v))
-	case "$gt":
-		return p.comparison(at, where, opGt, name, v)
-	case "$gte":
-		return p.comparison(at, where, opGte, name, v)
-	case "$lt":
-		return p.comparison(at, where, opLt, name, v)
-	case "$lte":
-		return p.comparison(at, where, opLte, name, v)
 	case "$in":
 		return p.in(at, where, name, v)
 	case "$nin":
@@ -366,7 +364,7 @@ func (p *parser) test(at *place, where path, name string, v, beside doc.Raw, dep
 	case "$not":
 		switch {
 		case v.Kind() == doc.KindRegex:
-			return negated(p.regexValue(at, where, v))
+			return negated(p.regex(at, where, v, nil))
 		case v.Kind() != doc.KindMap:
 			return nil, at.bad(codeBadValue, "$not wants a document of operators or a regular expression, not %s", v.Kind().Phrase())
 		case v.Len() == 0:
@@ -392,14 +390,8 @@ func (p *parser) test(at *place, where path, name string, v, beside doc.Raw, dep
 		return p.all(at, where, v, depth)
 	case "$elemMatch":
 		return p.elemMatch(at, where, v, depth)
-	case "$bitsAllSet":
-		return p.bits(at, where, opBitsAllSet, name, v)
-	case "$bitsAllClear":
-		return p.bits(at, where, opBitsAllClear, name, v)
-	case "$bitsAnySet":
-		return p.bits(at, where, opBitsAnySet, name, v)
-	case "$bitsAnyClear":
-		return p.bits(at, where, opBitsAnyClear, name, v)
+	case "$bitsAllSet", "$bitsAllClear", "$bitsAnySet", "$bitsAnyClear":
+		return p.bits(at, where, testOps[name], name, v)
 	case "$comment":
 		return nil, nil
 	case "$geoWithin", "$within", "$geoIntersects":

@@ -32,7 +32,7 @@ func (p *parser) in(at *place, where path, name string, v doc.Raw) (*node, error
 			if err := p.enter(at, 0); err != nil {
 				return nil, err
 			}
-			n, err := p.regexValue(at.element(i), where, v)
+			n, err := p.regex(at.element(i), where, v, nil)
 			if err != nil {
 				return nil, err
 			}

@@ -13,7 +13,7 @@ import (
 func init() {
 	register([]operator{
 		{name: "$sum", max: -1, run: opSum},
-		{name: "$avg", max: -1, run: opAvg},
+		{name: "$avg", max: -1, run: opSum},
 		{name: "$min", max: -1, run: opExtreme},
 		{name: "$max", max: -1, run: opExtreme},
 		{name: "$stdDevPop", max: -1, run: opStdDev},
@@ -44,27 +44,13 @@ func spread(args []doc.Raw) iter.Seq[doc.Raw] {
 	}
 }
 
-func opSum(e *evaluator, _ *expr, args []doc.Raw) (doc.Raw, error) {
-	var t total
+// opSum is $sum and $avg.
+func opSum(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
+	t := sumTally{mean: x.op.name == "$avg"}
 	for v := range spread(args) {
-		if n, ok := numberOf(v); ok {
-			t.add(n)
-		}
+		t.addNumber(v)
 	}
-	return e.number(t.number()), nil
-}
-
-func opAvg(e *evaluator, _ *expr, args []doc.Raw) (doc.Raw, error) {
-	var t total
-	for v := range spread(args) {
-		if n, ok := numberOf(v); ok {
-			if n.width == widthLong { // counts with the digits of a double
-				n = number{width: widthFloat, f: float64(n.i)}
-			}
-			t.add(n)
-		}
-	}
-	return e.mean(&t), nil
+	return t.result(e), nil
 }
 
 // opExtreme is $min and $max.

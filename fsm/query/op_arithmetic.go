@@ -25,7 +25,7 @@ func init() {
 		{name: "$trunc", min: 1, max: 2, run: opRound},
 		unary("$ceil", keepInts, math.Ceil, func(z, x *apd.Decimal) error { return rounded(z, x, apd.RoundCeiling) }),
 		unary("$floor", keepInts, math.Floor, func(z, x *apd.Decimal) error { return rounded(z, x, apd.RoundFloor) }),
-		unary("$exp", nil, math.Exp, func(z, x *apd.Decimal) error { return decimalExp(z, x) }),
+		unary("$exp", nil, math.Exp, decimalExp),
 		unary("$sqrt", positive(28714, true), math.Sqrt, decimalSqrt),
 		unary("$ln", positive(28766, false), ln, decimalLn),
 		unary("$log10", positive(28761, false), log10, decimalLog10),
@@ -128,8 +128,6 @@ func opAdd(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	for _, v := range args {
 		n, ok := numberOf(v)
 		switch {
-		case nullish(v):
-			return null, nil
 		case v.Kind() == doc.KindTime && date != nil:
 			return nil, x.at.failed(16612, "$add takes one timestamp at most")
 		case v.Kind() == doc.KindTime:
@@ -139,7 +137,7 @@ func opAdd(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 			}
 			date, t = v, number{width: widthLong, i: by}
 		case !ok:
-			return nil, x.at.failed(codeTypeMismatch, "$add takes numbers and one timestamp, not %s", v.Kind().Phrase())
+			return x.mismatch(v, codeTypeMismatch, "numbers and one timestamp")
 		default:
 			if date != nil { // what follows a date is rounded by itself
 				if n.i, ok = nearest(n); !ok {
@@ -182,9 +180,7 @@ func (e *evaluator) millis(x *expr, ms, by int64) (doc.Raw, error) {
 	if (total > ms) != (by > 0) && by != 0 {
 		return nil, x.at.failed(codeOverflow, "the timestamp would be out of range")
 	}
-	start := len(e.buf)
-	e.buf = doc.AppendMillis(e.buf, total)
-	return e.since(start), nil
+	return e.date(total), nil
 }
 
 func opSubtract(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
@@ -246,11 +242,8 @@ func opMultiply(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	total := number{i: 1}
 	for _, v := range args {
 		n, ok := numberOf(v)
-		if nullish(v) {
-			return null, nil
-		}
 		if !ok {
-			return nil, x.at.failed(codeTypeMismatch, "$multiply takes numbers, not %s", v.Kind().Phrase())
+			return x.mismatch(v, codeTypeMismatch, "numbers")
 		}
 		widest := max(total.width, n.width)
 		switch widest {
@@ -270,9 +263,6 @@ func opMultiply(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 			}
 		}
 		total.width = widest
-	}
-	if total.width <= widthLong {
-		return e.whole(total.i, total.width), nil
 	}
 	return e.number(total), nil
 }
@@ -414,10 +404,8 @@ func opLog(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 func opAbs(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	n, ok := numberOf(args[0])
 	switch {
-	case nullish(args[0]):
-		return null, nil
 	case !ok:
-		return nil, x.at.failed(28765, "$abs takes a number, not %s", args[0].Kind().Phrase())
+		return x.mismatch(args[0], 28765, "a number")
 	case n.width == widthDecimal:
 		n.d.Negative = false
 		return e.number(n), nil
@@ -437,15 +425,12 @@ func unary(name string, check func(e *evaluator, x *expr, v doc.Raw, n number) (
 	return operator{name: name, min: 1, max: 1, run: func(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		v := args[0]
 		n, ok := numberOf(v)
-		switch {
-		case nullish(v):
-			return null, nil
-		case !ok:
+		if !ok {
 			code := int32(28765)
 			if name == "$sigmoid" {
 				code = codeTypeMismatch
 			}
-			return nil, x.at.failed(code, "%s takes a number, not %s", name, v.Kind().Phrase())
+			return x.mismatch(v, code, "a number")
 		}
 		if check != nil {
 			if out, err := check(e, x, v, n); out != nil || err != nil {
@@ -562,14 +547,10 @@ func bitwise(start int64, f func(a, b int64) int64) func(*evaluator, *expr, []do
 		total, widest := start, widthInt
 		for _, v := range args {
 			n, ok := numberOf(v)
-			switch {
-			case nullish(v):
-				return null, nil
-			case !ok || n.width > widthLong:
-				return nil, x.at.failed(codeTypeMismatch, "%s takes ints, not %s", x.op.name, v.Kind().Phrase())
-			default:
-				total, widest = f(total, n.i), max(widest, n.width)
+			if !ok || n.width > widthLong {
+				return x.mismatch(v, codeTypeMismatch, "ints")
 			}
+			total, widest = f(total, n.i), max(widest, n.width)
 		}
 		return e.whole(total, widest), nil
 	}
@@ -577,11 +558,8 @@ func bitwise(start int64, f func(a, b int64) int64) func(*evaluator, *expr, []do
 
 func opBitNot(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	n, ok := numberOf(args[0])
-	switch {
-	case nullish(args[0]):
-		return null, nil
-	case !ok || n.width > widthLong:
-		return nil, x.at.failed(codeTypeMismatch, "$bitNot takes an int, not %s", args[0].Kind().Phrase())
+	if !ok || n.width > widthLong {
+		return x.mismatch(args[0], codeTypeMismatch, "an int")
 	}
 	return e.whole(^n.i, n.width), nil
 }

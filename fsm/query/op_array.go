@@ -60,10 +60,8 @@ func opArrayElemAt(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 // opEnd is $first and $last.
 func opEnd(_ *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	switch {
-	case nullish(args[0]):
-		return null, nil
 	case args[0].Kind() != doc.KindArray:
-		return nil, x.at.failed(28689, "%s takes an array, not %s", x.op.name, args[0].Kind().Phrase())
+		return x.mismatch(args[0], 28689, "an array")
 	case x.op.name == "$first":
 		v, _ := doc.Element(args[0], 0)
 		return v, nil
@@ -83,11 +81,8 @@ func items(v doc.Raw) []doc.Raw {
 
 func opConcatArrays(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	for _, v := range args {
-		switch {
-		case nullish(v):
-			return null, nil
-		case v.Kind() != doc.KindArray:
-			return nil, x.at.failed(28664, "$concatArrays takes arrays, not %s", v.Kind().Phrase())
+		if v.Kind() != doc.KindArray {
+			return x.mismatch(v, 28664, "arrays")
 		}
 	}
 	return e.concat(args), nil
@@ -136,10 +131,8 @@ func opInArray(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		key := len(e.buf)
 		e.buf = doc.AppendOrderedKey(e.buf, v)
 		_, there := members[string(e.buf[key:])]
-		if e.buf = e.buf[:start]; there {
-			return yes, nil
-		}
-		return no, nil
+		e.buf = e.buf[:start]
+		return e.bool(there), nil
 	}
 	for it := args[1].Iter(); it.Next(); {
 		if e.compare(args[0], it.Value()) == 0 { // also after a failure
@@ -151,23 +144,12 @@ func opInArray(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 
 func opIndexOfArray(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	array := args[0]
-	switch {
-	case nullish(array):
-		return null, nil
-	case array.Kind() != doc.KindArray:
-		return nil, x.at.failed(40090, "$indexOfArray takes an array, not %s", array.Kind().Phrase())
+	if array.Kind() != doc.KindArray {
+		return x.mismatch(array, 40090, "an array")
 	}
-	from, to := int64(0), int64(array.Len())
-	for i, at := range args[2:] {
-		n, err := e.index(x, at)
-		if err != nil {
-			return nil, err
-		}
-		if i == 0 {
-			from = n
-		} else {
-			to = min(to, n)
-		}
+	from, to, err := x.searchRange(args[2:], int64(array.Len()))
+	if err != nil {
+		return nil, err
 	}
 	i := int64(0)
 	for it := array.Iter(); it.Next() && i < to; i++ {
@@ -178,20 +160,24 @@ func opIndexOfArray(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return e.int(-1), nil
 }
 
-// index reads where a search begins or ends.
-func (e *evaluator) index(x *expr, v doc.Raw) (int64, error) {
+// searchRange reads where a search in size items begins and ends. Both arguments are optional.
+func (x *expr) searchRange(args []doc.Raw, size int64) (from, to int64, err error) {
 	notWhole, negative := int32(40096), int32(40097)
 	if x.op.name == "$indexOfArray" {
 		notWhole, negative = 9711600, 9711601
 	}
-	n, ok := wholeNumber(v)
-	if !ok || n != int64(int32(n)) {
-		return 0, x.at.failed(notWhole, "%s begins and ends at whole numbers, not at %s", x.op.name, showOr(v))
+	ends := [2]int64{0, size}
+	for i, v := range args {
+		n, ok := wholeNumber(v)
+		if !ok || n != int64(int32(n)) {
+			return 0, 0, x.at.failed(notWhole, "%s begins and ends at whole numbers, not at %s", x.op.name, showOr(v))
+		}
+		if n < 0 {
+			return 0, 0, x.at.failed(negative, "%s begins and ends at indexes from 0, not at %d", x.op.name, n)
+		}
+		ends[i] = n
 	}
-	if n < 0 {
-		return 0, x.at.failed(negative, "%s begins and ends at indexes from 0, not at %d", x.op.name, n)
-	}
-	return n, nil
+	return ends[0], min(ends[1], size), nil
 }
 
 func showOr(v doc.Raw) string {
@@ -202,11 +188,8 @@ func showOr(v doc.Raw) string {
 }
 
 func opReverse(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	switch {
-	case nullish(args[0]):
-		return null, nil
-	case args[0].Kind() != doc.KindArray:
-		return nil, x.at.failed(34435, "$reverseArray takes an array, not %s", args[0].Kind().Phrase())
+	if args[0].Kind() != doc.KindArray {
+		return x.mismatch(args[0], 34435, "an array")
 	}
 	all := e.items(args[0])
 	slices.Reverse(all)
@@ -294,11 +277,8 @@ func opRange(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 
 func opArrayToObject(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	array := args[0]
-	switch {
-	case nullish(array):
-		return null, nil
-	case array.Kind() != doc.KindArray:
-		return nil, x.at.failed(40386, "$arrayToObject takes an array, not %s", array.Kind().Phrase())
+	if array.Kind() != doc.KindArray {
+		return x.mismatch(array, 40386, "an array")
 	}
 	if !e.borrow(entryBytes * array.Len()) {
 		return nil, e.err
@@ -392,32 +372,17 @@ func (l *fieldList) make(e *evaluator) doc.Raw {
 }
 
 func parseSortArray(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
-	if v.Kind() != doc.KindMap {
-		return nil, at.bad(2942500, "$sortArray takes a document of input, sortBy, not %s", v.Kind().Phrase())
-	}
+	want := parameters{notMap: 2942500, unknown: 2942501, list: []parameter{{"input", 2942502}, {"sortBy", 2942503}}}
 	x := &expr{shape: shapeCall, args: make([]*expr, 1)}
-	for it := v.Iter(); it.Next(); {
-		here, v := at.field(string(it.Key())), it.Value()
-		var err error
-		switch string(it.Key()) {
-		case "input":
-			x.args[0], err = p.expression(here, v, depth+1)
-		case "sortBy":
-			x.extra, err = sortBy(here, v)
-		default:
-			return nil, here.bad(2942501, "$sortArray has no such argument: expected input, sortBy")
+	err := want.each(at, v, func(_ int, here *place, arg doc.Raw) (err error) {
+		if here.name == "input" {
+			x.args[0], err = p.expression(here, arg, depth+1)
+		} else {
+			x.extra, err = sortBy(here, arg)
 		}
-		if err != nil {
-			return nil, err
-		}
-	}
-	switch {
-	case x.args[0] == nil:
-		return nil, at.bad(2942502, "$sortArray needs the argument input")
-	case x.extra == nil:
-		return nil, at.bad(2942503, "$sortArray needs the argument sortBy")
-	}
-	return x, nil
+		return err
+	})
+	return x, err
 }
 
 // sortBy reads 1, -1 or a sort of documents.
@@ -447,11 +412,8 @@ func sortBy(at *place, v doc.Raw) (any, error) {
 }
 
 func opSortArray(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	switch {
-	case nullish(args[0]):
-		return null, nil
-	case args[0].Kind() != doc.KindArray:
-		return nil, x.at.failed(2942504, "$sortArray takes an array, not %s", args[0].Kind().Phrase())
+	if args[0].Kind() != doc.KindArray {
+		return x.mismatch(args[0], 2942504, "an array")
 	}
 	return e.array(e.sorted(x.extra.(*Sort), e.items(args[0]))), nil
 }
@@ -526,11 +488,8 @@ func opZip(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	var inputs []doc.Iter
 	most, least := 0, int(^uint(0)>>1)
 	for it := args[0].Iter(); it.Next(); {
-		if nullish(it.Value()) {
-			return null, nil
-		}
 		if it.Value().Kind() != doc.KindArray {
-			return nil, x.at.failed(34468, "$zip takes arrays, not %s", it.Value().Kind().Phrase())
+			return x.mismatch(it.Value(), 34468, "arrays")
 		}
 		inputs = append(inputs, it.Value().Iter())
 		most, least = max(most, it.Value().Len()), min(least, it.Value().Len())

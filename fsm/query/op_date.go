@@ -67,9 +67,9 @@ func instant(v doc.Raw) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-func (e *evaluator) date(t time.Time) doc.Raw {
+func (e *evaluator) date(ms int64) doc.Raw {
 	start := len(e.buf)
-	e.buf = doc.AppendMillis(e.buf, t.UnixMilli())
+	e.buf = doc.AppendMillis(e.buf, ms)
 	return e.since(start)
 }
 
@@ -156,14 +156,12 @@ func datePart(name string, part func(time.Time) int) operator {
 func opMongoTime(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	t, ok := args[0].MongoTime()
 	switch {
-	case nullish(args[0]):
-		return null, nil
 	case !ok:
 		code := int32(5687301)
 		if x.op.name == "$tsIncrement" {
 			code++
 		}
-		return nil, x.at.failed(code, "%s takes a MongoDB timestamp, not %s", x.op.name, args[0].Kind().Phrase())
+		return x.mismatch(args[0], code, "a MongoDB timestamp")
 	case x.op.name == "$tsSecond":
 		return e.long(int64(t.Seconds)), nil
 	}
@@ -174,54 +172,57 @@ func parseDateToString(p *parser, at *place, v doc.Raw, depth int) (*expr, error
 	return p.named(at, v, depth, parameters{notMap: 18629, unknown: 18534, list: []parameter{{"date", 18628}, {"format", 0}, {"timezone", 0}, {"onNull", 0}}})
 }
 
-// each of some arguments, computed; nil where one was left out.
-func (e *evaluator) some(x *expr, n int) (args [4]doc.Raw, err error) {
-	for i := range n {
-		if x.args[i] != nil {
-			if args[i], err = e.run(x.args[i]); err != nil {
-				return args, err
-			}
+// dateFormat has the first three arguments of $dateToString or $dateFromString.
+type dateFormat struct {
+	value  doc.Raw // a date, or its text
+	format string
+	loc    *time.Location
+	null   bool // the format or the time zone is given, and is null or missing
+}
+
+// dateFormat computes them. known are the letters that may follow a % in the format.
+func (e *evaluator) dateFormat(x *expr, notText int32, known string) (d dateFormat, err error) {
+	var args [3]doc.Raw
+	for i := range args {
+		if x.args[i] == nil {
+			continue
 		}
+		if args[i], err = e.run(x.args[i]); err != nil {
+			return d, err
+		}
+		d.null = d.null || i > 0 && nullish(args[i])
 	}
-	return args, nil
+	format, ok := args[1].Str()
+	if !ok && !nullish(args[1]) {
+		return d, x.at.failed(notText, "the format is a string, not %s", args[1].Kind().Phrase())
+	}
+	d.value, d.format, d.loc = args[0], format, time.UTC
+	err = checkFormat(x, format, known)
+	if err == nil && !nullish(args[2]) {
+		d.loc, err = zone(x, args[2])
+	}
+	return d, err
 }
 
 func opDateToString(e *evaluator, x *expr) (doc.Raw, error) {
-	args, err := e.some(x, 3)
-	if err != nil {
-		return nil, err
-	}
-	format := "%Y-%m-%dT%H:%M:%S.%LZ"
-	if x.args[1] != nil && !nullish(args[1]) {
-		text, ok := args[1].Str()
-		if !ok {
-			return nil, x.at.failed(18533, "the format is a string, not %s", args[1].Kind().Phrase())
-		}
-		if err := checkFormat(x, text, "dmYGHMSLjuUVwzZbB%"); err != nil {
-			return nil, err
-		}
-		format = text
-	}
-	loc := time.UTC
-	if x.args[2] != nil && !nullish(args[2]) {
-		if loc, err = zone(x, args[2]); err != nil {
-			return nil, err
-		}
-		if x.args[1] == nil && loc != time.UTC {
-			format = "%Y-%m-%dT%H:%M:%S.%L"
-		}
-	}
+	d, err := e.dateFormat(x, 18533, "dmYGHMSLjuUVwzZbB%")
 	switch {
-	case nullish(args[0]) && x.args[3] != nil:
+	case err != nil:
+		return nil, err
+	case nullish(d.value) && x.args[3] != nil:
 		return e.run(x.args[3])
-	case nullish(args[0]), x.args[1] != nil && nullish(args[1]), x.args[2] != nil && nullish(args[2]):
+	case d.null:
 		return null, nil
+	case x.args[1] == nil && d.loc == time.UTC:
+		d.format = "%Y-%m-%dT%H:%M:%S.%LZ"
+	case x.args[1] == nil:
+		d.format = "%Y-%m-%dT%H:%M:%S.%L"
 	}
-	t, ok := instant(args[0])
+	t, ok := instant(d.value)
 	if !ok {
-		return nil, x.at.failed(16006, "$dateToString takes a timestamp, not %s", args[0].Kind().Phrase())
+		return x.mismatch(d.value, 16006, "a timestamp")
 	}
-	text, err := formatDate(x, t.In(loc), format)
+	text, err := formatDate(x, t.In(d.loc), d.format)
 	return e.string(text), err
 }
 
@@ -230,49 +231,27 @@ func parseDateFromString(p *parser, at *place, v doc.Raw, depth int) (*expr, err
 }
 
 func opDateFromString(e *evaluator, x *expr) (doc.Raw, error) {
-	args, err := e.some(x, 3)
+	d, err := e.dateFormat(x, 40684, "dmYGHMSLjuVzZbB%")
 	if err != nil {
 		return nil, err
 	}
-	format := ""
-	if x.args[1] != nil && !nullish(args[1]) {
-		text, ok := args[1].Str()
-		if !ok {
-			return nil, x.at.failed(40684, "the format is a string, not %s", args[1].Kind().Phrase())
-		}
-		if err := checkFormat(x, text, "dmYGHMSLjuVzZbB%"); err != nil {
-			return nil, err
-		}
-		format = text
-	}
-	loc := time.UTC
-	hasZone := x.args[2] != nil
-	if hasZone && !nullish(args[2]) {
-		if loc, err = zone(x, args[2]); err != nil {
-			return nil, err
-		}
-	}
-	if nullish(args[0]) {
-		if x.args[4] != nil {
-			return e.run(x.args[4])
-		}
-		return null, nil
-	}
-	text, ok := args[0].Str()
+	text, ok := d.value.Str()
 	var t time.Time
 	switch {
-	case !ok:
-		err = x.at.failed(codeConversionFailed, "dateString must be a string, not %s", args[0].Kind().Phrase())
-	case x.args[1] != nil && nullish(args[1]), hasZone && nullish(args[2]):
+	case nullish(d.value) && x.args[4] != nil:
+		return e.run(x.args[4])
+	case nullish(d.value), ok && d.null:
 		return null, nil
+	case !ok:
+		err = x.at.failed(codeConversionFailed, "dateString must be a string, not %s", d.value.Kind().Phrase())
 	default:
 		own := false // the text has a time zone
 		if x.args[1] != nil {
-			t, own, err = scanDate(text, format, loc)
+			t, own, err = scanDate(text, d.format, d.loc)
 		} else {
-			t, own, err = readDate(text, loc)
+			t, own, err = readDate(text, d.loc)
 		}
-		if err == nil && own && loc != time.UTC {
+		if err == nil && own && d.loc != time.UTC {
 			err = errDate("it has a time zone, and there is the argument timezone")
 		}
 		if err != nil {
@@ -285,7 +264,7 @@ func opDateFromString(e *evaluator, x *expr) (doc.Raw, error) {
 		}
 		return nil, err
 	}
-	return e.date(t), nil
+	return e.date(t.UnixMilli()), nil
 }
 
 func parseDateToParts(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
@@ -308,12 +287,9 @@ func opDateToParts(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	if err != nil {
 		return nil, err
 	}
-	if nullish(args[0]) {
-		return null, nil
-	}
 	t, ok := instant(args[0])
 	if !ok {
-		return nil, x.at.failed(16006, "$dateToParts takes a timestamp, not %s", args[0].Kind().Phrase())
+		return x.mismatch(args[0], 16006, "a timestamp")
 	}
 	t = t.In(loc)
 	names := []string{"year", "month", "day", "hour", "minute", "second", "millisecond"}
@@ -396,15 +372,15 @@ func opDateFromParts(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 // units of time, as operators name them.
 var units = []string{"year", "quarter", "month", "week", "day", "hour", "minute", "second", "millisecond"}
 
-func unitOf(x *expr, v doc.Raw, wrongType, unknown int32) (string, error) {
+func unitOf(x *expr, v doc.Raw) (string, error) {
 	name, ok := v.Str()
 	if !ok {
-		return "", x.at.failed(wrongType, "a unit is a string, not %s", phrase(v))
+		return "", x.at.failed(5439013, "a unit is a string, not %s", phrase(v))
 	}
 	if slices.Contains(units, name) {
 		return name, nil
 	}
-	return "", x.at.failed(unknown, "%q is no unit: expected %s", clip(name), strings.Join(units, ", "))
+	return "", x.at.failed(codeFailedToParse, "%q is no unit: expected %s", clip(name), strings.Join(units, ", "))
 }
 
 func parseDateAdd(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
@@ -415,7 +391,7 @@ func opDateAdd(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	if anyNullish(args[:3]) || x.args[3] != nil && nullish(args[3]) {
 		return null, nil
 	}
-	unit, err := unitOf(x, args[1], 5439013, codeFailedToParse)
+	unit, err := unitOf(x, args[1])
 	if err != nil {
 		return nil, err
 	}
@@ -444,7 +420,7 @@ func opDateAdd(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	if math.Abs(float64(moved.Unix())) > math.MaxInt64/1000 {
 		return nil, x.at.failed(5166406, "the timestamp would be out of range")
 	}
-	return e.date(moved), nil
+	return e.date(moved.UnixMilli()), nil
 }
 
 var unitMillis = map[string]int64{"week": 7 * 86_400_000, "day": 86_400_000, "hour": 3_600_000, "minute": 60_000, "second": 1000, "millisecond": 1}
@@ -547,7 +523,7 @@ func opDateDiff(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	if anyNullish(args[:3]) || x.args[3] != nil && nullish(args[3]) {
 		return null, nil
 	}
-	unit, err := unitOf(x, args[2], 5439013, codeFailedToParse)
+	unit, err := unitOf(x, args[2])
 	if err != nil {
 		return nil, err
 	}
@@ -582,7 +558,7 @@ func opDateTrunc(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 			return null, nil
 		}
 	}
-	unit, err := unitOf(x, args[1], 5439013, codeFailedToParse)
+	unit, err := unitOf(x, args[1])
 	if err != nil {
 		return nil, err
 	}
@@ -620,7 +596,7 @@ func opDateTrunc(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		}
 		return nil, x.at.failed(code, "binSize %d is out of range", size)
 	}
-	return e.date(truncated), nil
+	return e.date(truncated.UnixMilli()), nil
 }
 
 // truncate is the beginning of the bin that t is in. Bins are counted from the

@@ -52,11 +52,8 @@ func opMergeObjects(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 }
 
 func opObjectToArray(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	switch {
-	case nullish(args[0]):
-		return null, nil
-	case args[0].Kind() != doc.KindMap:
-		return nil, x.at.failed(40390, "$objectToArray takes a document, not %s", args[0].Kind().Phrase())
+	if args[0].Kind() != doc.KindMap {
+		return x.mismatch(args[0], 40390, "a document")
 	}
 	var out arrayBuilder
 	var entry []byte
@@ -152,11 +149,8 @@ func parseSetField(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 
 func opSetField(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	input := args[1]
-	switch {
-	case nullish(input):
-		return null, nil
-	case input.Kind() != doc.KindMap:
-		return nil, x.at.failed(4161105, "%s takes a document, not %s", x.op.name, input.Kind().Phrase())
+	if input.Kind() != doc.KindMap {
+		return x.mismatch(input, 4161105, "a document")
 	}
 	if !e.borrow(entryBytes * input.Len()) {
 		return nil, e.err
@@ -188,11 +182,8 @@ func (e *evaluator) inSet(set []doc.Raw, v doc.Raw) bool {
 
 func opSetUnion(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	for _, v := range args {
-		switch {
-		case nullish(v):
-			return null, nil
-		case v.Kind() != doc.KindArray:
-			return nil, x.at.failed(17043, "$setUnion takes arrays, not %s", v.Kind().Phrase())
+		if v.Kind() != doc.KindArray {
+			return x.mismatch(v, 17043, "arrays")
 		}
 	}
 	return e.array(e.asSet(e.concat(args))), nil
@@ -201,11 +192,8 @@ func opSetUnion(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 func opSetIntersection(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	var set []doc.Raw
 	for i, v := range args {
-		switch {
-		case nullish(v):
-			return null, nil
-		case v.Kind() != doc.KindArray:
-			return nil, x.at.failed(17047, "$setIntersection takes arrays, not %s", v.Kind().Phrase())
+		if v.Kind() != doc.KindArray {
+			return x.mismatch(v, 17047, "arrays")
 		}
 		other := e.asSet(v)
 		if i == 0 {
@@ -303,11 +291,8 @@ func opElementsTrue(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 }
 
 func opBSONSize(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	switch {
-	case nullish(args[0]):
-		return null, nil
-	case args[0].Kind() != doc.KindMap:
-		return nil, x.at.failed(31393, "$bsonSize takes a document, not %s", args[0].Kind().Phrase())
+	if args[0].Kind() != doc.KindMap {
+		return x.mismatch(args[0], 31393, "a document")
 	}
 	size, err := bson.Size(args[0], bson.Options{CutTimes: true})
 	if err != nil {
@@ -317,14 +302,11 @@ func opBSONSize(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 }
 
 func opBinarySize(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	if nullish(args[0]) {
-		return null, nil
-	}
 	if text, ok := args[0].Text(); ok {
 		return e.int(int64(len(text))), nil
 	}
 	if _, data, ok := args[0].Binary(); ok {
 		return e.int(int64(len(data))), nil
 	}
-	return nil, x.at.failed(51276, "$binarySize takes a string or bytes, not %s", args[0].Kind().Phrase())
+	return x.mismatch(args[0], 51276, "a string or bytes")
 }

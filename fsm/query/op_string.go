@@ -56,11 +56,8 @@ func opConcat(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 			args[i] = e.string(text)
 		}
 		text, ok := args[i].Text()
-		switch {
-		case nullish(args[i]):
-			return null, nil
-		case !ok:
-			return nil, x.at.failed(16702, "$concat takes strings, not %s", v.Kind().Phrase())
+		if !ok {
+			return x.mismatch(args[i], 16702, "strings")
 		}
 		size += len(text)
 	}
@@ -329,34 +326,23 @@ func opIndexOf(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	if characters {
 		size = int64(utf8.RuneCountInString(text))
 	}
-	from, to := int64(0), size
-	for i, at := range args[2:] {
-		n, err := e.index(x, at)
-		if err != nil {
-			return nil, err
-		}
-		if i == 0 {
-			from = n
-		} else {
-			to = min(to, n)
-		}
+	from, to, err := x.searchRange(args[2:], size)
+	if err != nil {
+		return nil, err
 	}
-	if from > size || from > to {
+	if from > to {
 		return e.int(-1), nil
 	}
-	begin, end := int(from), int(to)
-	if characters {
-		begin, end = runeOffset(text, from), runeOffset(text, to)
-	}
 	if characters { // one that begins before the end counts, also if it goes beyond
+		begin, end := runeOffset(text, from), runeOffset(text, to)
 		i := strings.Index(text[begin:], what)
 		if i < 0 || begin+i >= end && text != "" {
 			return e.int(-1), nil
 		}
 		return e.int(from + int64(utf8.RuneCountInString(text[begin:begin+i]))), nil
 	}
-	if i := strings.Index(text[begin:end], what); i >= 0 {
-		return e.int(int64(begin + i)), nil
+	if i := strings.Index(text[from:to], what); i >= 0 {
+		return e.int(from + int64(i)), nil
 	}
 	return e.int(-1), nil
 }
@@ -395,11 +381,8 @@ const spaces = "\x00 \t\n\v\f\r\u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\
 
 func opTrim(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	text, ok := args[0].Str()
-	switch {
-	case nullish(args[0]):
-		return null, nil
-	case !ok:
-		return nil, x.at.failed(50699, "%s takes a string, not %s", x.op.name, args[0].Kind().Phrase())
+	if !ok {
+		return x.mismatch(args[0], 50699, "a string")
 	}
 	chars := spaces
 	if x.args[1] != nil {

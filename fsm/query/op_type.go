@@ -212,8 +212,6 @@ func (e *evaluator) convert(x *expr, v doc.Raw, c conversion) (doc.Raw, error) {
 		}
 	case "decimal":
 		switch {
-		case isNumber && n.width == widthFloat:
-			return e.number(number{width: widthDecimal, d: floatDecimal(n.f, 15)}), nil
 		case isNumber:
 			return e.number(number{width: widthDecimal, d: n.decimal()}), nil
 		case isBool:
@@ -271,33 +269,25 @@ func (e *evaluator) convert(x *expr, v doc.Raw, c conversion) (doc.Raw, error) {
 		}
 		return e.int(i), nil
 	case "date":
-		ms := int64(0)
 		switch {
 		case isTime:
 			return v, nil
 		case isNumber && n.width != widthInt:
-			var ok bool
-			if ms, ok = truncated(v); !ok {
+			ms, ok := truncated(v)
+			if !ok {
 				return fail("it is out of range")
 			}
+			return e.date(ms), nil
 		case isText:
-			t, err := parseDate(text, time.UTC)
+			t, _, err := readDate(text, time.UTC)
 			if err != nil {
 				return fail(err.Error())
 			}
-			ms = t.UnixMilli()
-		case v.Kind() == doc.KindObjectID:
-			id, _ := v.ObjectID()
-			ms = int64(int32(binary.BigEndian.Uint32(id[:]))) * 1000
-		case v.Kind() == doc.KindMongoTime:
-			t, _ := v.MongoTime()
-			ms = int64(t.Seconds) * 1000
-		default:
-			return fail(unsupported)
+			return e.date(t.UnixMilli()), nil
 		}
-		start := len(e.buf)
-		e.buf = doc.AppendMillis(e.buf, ms)
-		return e.since(start), nil
+		if t, ok := instant(v); ok {
+			return e.date(t.UnixMilli()), nil
+		}
 	case "objectId":
 		switch {
 		case v.Kind() == doc.KindObjectID:

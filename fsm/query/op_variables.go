@@ -7,18 +7,18 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// bind gives the next free slot to a variable, while f reads what can see it.
-func (p *parser) bind(at *place, names []string, f func(first int) error) error {
+// bind reads an operator's argument body, which can see more variables. They get the next free slots, from x.slot on.
+func (p *parser) bind(x *expr, namesAt *place, names []string, at *place, body doc.Raw, depth int) (*expr, error) {
 	for _, name := range names {
-		if err := checkVariable(at, name); err != nil {
-			return err
+		if err := checkVariable(namesAt, name); err != nil {
+			return nil, err
 		}
 	}
-	first := len(p.vars)
+	x.slot = len(p.vars)
 	p.vars = append(p.vars, names...)
-	err := f(first)
-	p.vars = p.vars[:first]
-	return err
+	arg, err := p.expression(at, body, depth+1)
+	p.vars = p.vars[:x.slot]
+	return arg, err
 }
 
 func checkVariable(at *place, name string) error {
@@ -47,22 +47,12 @@ func (e *evaluator) set(slot int, v doc.Raw) {
 }
 
 func parseLet(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
-	if v.Kind() != doc.KindMap {
-		return nil, at.bad(16874, "$let takes a document of vars, in, not %s", v.Kind().Phrase())
+	want := parameters{notMap: 16874, unknown: 16875, list: []parameter{{"vars", 16876}, {"in", 16877}}}
+	if err := want.each(at, v, func(int, *place, doc.Raw) error { return nil }); err != nil {
+		return nil, err
 	}
-	for it := v.Iter(); it.Next(); {
-		if name := string(it.Key()); name != "vars" && name != "in" {
-			return nil, at.field(name).bad(16875, "$let has no such argument: expected vars, in")
-		}
-	}
-	vars, ok := doc.Field(v, "vars")
-	if !ok {
-		return nil, at.bad(16876, "$let needs the argument vars")
-	}
-	in, ok := doc.Field(v, "in")
-	if !ok {
-		return nil, at.bad(16877, "$let needs the argument in")
-	}
+	vars, _ := doc.Field(v, "vars")
+	in, _ := doc.Field(v, "in")
 	if vars.Kind() != doc.KindMap {
 		code := int32(10065)
 		if vars.Kind() == doc.KindArray {
@@ -79,11 +69,8 @@ func parseLet(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 		}
 		names, x.args = append(names, string(it.Key())), append(x.args, arg)
 	}
-	err := p.bind(at.field("vars"), names, func(first int) error {
-		arg, err := p.expression(at.field("in"), in, depth+1)
-		x.slot, x.args = first, append(x.args, arg)
-		return err
-	})
+	arg, err := p.bind(x, at.field("vars"), names, at.field("in"), in, depth)
+	x.args = append(x.args, arg)
 	return x, err
 }
 
@@ -105,7 +92,7 @@ func opLet(e *evaluator, x *expr) (doc.Raw, error) {
 }
 
 // parseEach reads an operator that binds an element of input to a variable.
-func (p *parser) parseEach(at *place, v doc.Raw, depth int, want parameters, body string) (*expr, error) {
+func (p *parser) parseEach(at *place, v doc.Raw, depth int, want parameters, body string) (_ *expr, err error) {
 	if v.Kind() != doc.KindMap {
 		return nil, at.bad(want.notMap, "%s takes a document of %s, not %s", at.name, want.names(), v.Kind().Phrase())
 	}
@@ -147,12 +134,8 @@ func (p *parser) parseEach(at *place, v doc.Raw, depth int, want parameters, bod
 	if len(names) == 2 {
 		x.extra = true
 	}
-	err := p.bind(at.field("as"), names, func(first int) error {
-		inner, _ := doc.Field(v, body)
-		arg, err := p.expression(at.field(body), inner, depth+1)
-		x.slot, x.args[1] = first, arg
-		return err
-	})
+	inner, _ := doc.Field(v, body)
+	x.args[1], err = p.bind(x, at.field("as"), names, at.field(body), inner, depth)
 	return x, err
 }
 
@@ -189,10 +172,8 @@ func opMap(e *evaluator, x *expr) (doc.Raw, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case nullish(input):
-		return null, nil
 	case input.Kind() != doc.KindArray:
-		return nil, x.at.failed(16883, "$map takes an array, not %s", input.Kind().Phrase())
+		return x.mismatch(input, 16883, "an array")
 	}
 	var out arrayBuilder
 	if err := e.each(x, input, func(_, v doc.Raw) bool { return e.push(&out, v) }); err != nil {
@@ -219,10 +200,8 @@ func opFilter(e *evaluator, x *expr) (doc.Raw, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case nullish(input):
-		return null, nil
 	case input.Kind() != doc.KindArray:
-		return nil, x.at.failed(28651, "$filter takes an array, not %s", input.Kind().Phrase())
+		return x.mismatch(input, 28651, "an array")
 	}
 	var out arrayBuilder
 	err = e.each(x, input, func(element, v doc.Raw) bool { return !truth(v) || e.push(&out, element) && int64(out.n) < limit })
@@ -233,42 +212,20 @@ func opFilter(e *evaluator, x *expr) (doc.Raw, error) {
 }
 
 func parseReduce(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
-	if v.Kind() != doc.KindMap {
-		return nil, at.bad(40075, "$reduce takes a document of input, initialValue, in, not %s", v.Kind().Phrase())
-	}
+	list := []parameter{{"input", 40077}, {"initialValue", 40078}, {"in", 40079}}
+	want := parameters{notMap: 40075, unknown: 40076, list: list}
 	x := &expr{shape: shapeCall, args: make([]*expr, 3)}
-	var in doc.Raw
-	names := []string{"this", "value"}
-	for it := v.Iter(); it.Next(); {
-		here := at.field(string(it.Key()))
-		var err error
-		switch string(it.Key()) {
-		case "input":
-			x.args[0], err = p.expression(here, it.Value(), depth+1)
-		case "initialValue":
-			x.args[1], err = p.expression(here, it.Value(), depth+1)
-		case "in":
-			in = it.Value()
-		default:
-			return nil, here.bad(40076, "$reduce has no such argument: expected input, initialValue, in")
+	err := want.each(at, v, func(i int, here *place, arg doc.Raw) (err error) {
+		if here.name != "in" {
+			x.args[i], err = p.expression(here, arg, depth+1)
 		}
-		if err != nil {
-			return nil, err
-		}
-	}
-	switch {
-	case x.args[0] == nil:
-		return nil, at.bad(40077, "$reduce needs the argument input")
-	case x.args[1] == nil:
-		return nil, at.bad(40078, "$reduce needs the argument initialValue")
-	case in == nil:
-		return nil, at.bad(40079, "$reduce needs the argument in")
-	}
-	err := p.bind(at, names, func(first int) error {
-		arg, err := p.expression(at.field("in"), in, depth+1)
-		x.slot, x.args[2] = first, arg
 		return err
 	})
+	if err != nil {
+		return nil, err
+	}
+	in, _ := doc.Field(v, "in")
+	x.args[2], err = p.bind(x, at, []string{"this", "value"}, at.field("in"), in, depth)
 	return x, err
 }
 
@@ -277,10 +234,8 @@ func opReduce(e *evaluator, x *expr) (doc.Raw, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case nullish(input):
-		return null, nil
 	case input.Kind() != doc.KindArray:
-		return nil, x.at.failed(40080, "$reduce takes an array, not %s", input.Kind().Phrase())
+		return x.mismatch(input, 40080, "an array")
 	}
 	value, err := e.run(x.args[1])
 	e.loops++

@@ -106,7 +106,7 @@ func (b *projectionParser) set(at *place, before string, fields doc.Raw, depth i
 		if err != nil {
 			return err
 		}
-		if _, err := b.add(here, where, &shown{treat: treatCompute, expr: x}); err != nil {
+		if err := b.add(here, where, &shown{treat: treatCompute, expr: x}); err != nil {
 			return err
 		}
 	}
@@ -225,12 +225,12 @@ func (b *projectionParser) field(at *place, name string, v doc.Raw, depth int) e
 			return at.bad(16410, "$elemMatch must stand alone")
 		case "$slice":
 			inner, _ := doc.Field(v, "$slice")
-			if skip, most, ok, err := sliceOf(at, inner); ok || err != nil {
-				if err != nil {
-					return err
-				}
-				_, err = b.add(at, where, &shown{treat: treatSlice, skip: skip, most: most})
+			skip, most, ok, err := sliceOf(at, inner)
+			if err != nil {
 				return err
+			}
+			if ok {
+				return b.add(at, where, &shown{treat: treatSlice, skip: skip, most: most})
 			}
 		}
 	}
@@ -257,16 +257,14 @@ func (b *projectionParser) field(at *place, name string, v doc.Raw, depth int) e
 	if b.meta = b.meta || meta; !meta {
 		b.mode = treatInclude
 	}
-	_, err = b.add(at, where, &shown{treat: treatCompute, expr: x})
-	return err
+	return b.add(at, where, &shown{treat: treatCompute, expr: x})
 }
 
 // plain includes or excludes a field.
 func (b *projectionParser) plain(at *place, where path, treat treatment) error {
 	if len(where.names) == 1 && where.kept == keptID {
 		b.id = treat
-		_, err := b.add(at, where, &shown{treat: treat})
-		return err
+		return b.add(at, where, &shown{treat: treat})
 	}
 	switch {
 	case b.mode == 0:
@@ -276,12 +274,11 @@ func (b *projectionParser) plain(at *place, where path, treat treatment) error {
 	case b.mode != treat:
 		return at.bad(31254, "a projection that shows named fields cannot leave out others than _id")
 	}
-	_, err := b.add(at, where, &shown{treat: treat})
-	return err
+	return b.add(at, where, &shown{treat: treat})
 }
 
 // add puts a field into the tree.
-func (b *projectionParser) add(at *place, where path, leaf *shown) (*shown, error) {
+func (b *projectionParser) add(at *place, where path, leaf *shown) error {
 	s := b.out.root
 	names := strings.Split(where.text, ".") // as they are shown
 	last := len(names) - 1
@@ -291,20 +288,20 @@ func (b *projectionParser) add(at *place, where path, leaf *shown) (*shown, erro
 		switch {
 		case found == nil && i == last:
 			s.adopt(leaf)
-			return leaf, nil
+			return nil
 		case found == nil:
 			found = &shown{name: leaf.name, treat: treatInside}
 			s.adopt(found)
 		case i == last && found.treat == treatPosition && leaf.treat == treatSlice:
-			return nil, at.bad(28667, "a field cannot have both a positional $ and a $slice")
+			return at.bad(28667, "a field cannot have both a positional $ and a $slice")
 		case i == last:
-			return nil, at.bad(b.conflict(31250), "the projection already speaks of %q, or of a field in it", clip(where.text))
+			return at.bad(b.conflict(31250), "the projection already speaks of %q, or of a field in it", clip(where.text))
 		case found.treat != treatInside:
-			return nil, at.bad(b.conflict(31249), "the projection already speaks of a field around %q", clip(where.text))
+			return at.bad(b.conflict(31249), "the projection already speaks of a field around %q", clip(where.text))
 		}
 		s = found
 	}
-	return nil, nil
+	return nil
 }
 
 // conflict is MongoDB's number for two fields of which one lies in the other.
@@ -343,8 +340,7 @@ func (b *projectionParser) positional(at *place, name string, v doc.Raw) error {
 	}
 	b.mode = treatInclude
 	b.out.position = where
-	_, err = b.add(at, where, &shown{treat: treatPosition})
-	return err
+	return b.add(at, where, &shown{treat: treatPosition})
 }
 
 func (b *projectionParser) elemMatch(at *place, where path, v doc.Raw, depth int) error {
@@ -366,8 +362,7 @@ func (b *projectionParser) elemMatch(at *place, where path, v doc.Raw, depth int
 		return err
 	}
 	b.out.elements = true
-	_, err = b.add(at, where, &shown{treat: treatElement, match: n})
-	return err
+	return b.add(at, where, &shown{treat: treatElement, match: n})
 }
 
 // sliceOf reads the operand of a find's $slice: how many, or from where and how

@@ -209,20 +209,7 @@ func (re *pattern) matchesValue(m *matcher, v doc.Raw) bool {
 	return ok
 }
 
-// regexValue is a path with a regular expression for a value.
-func (p *parser) regexValue(at *place, where path, v doc.Raw) (*node, error) {
-	var x doc.Regex
-	if err := v.Decode(&x); err != nil {
-		return nil, at.bad(codeBadValue, "%v", err)
-	}
-	re, err := newPattern(at, x.Pattern, x.Options)
-	if err != nil {
-		return nil, err
-	}
-	return &node{op: opRegex, path: where, re: re}, nil
-}
-
-// regex reads $regex, and $options in the same document.
+// regex reads $regex, and $options in the same document. beside is nil for a regular expression that is a value.
 func (p *parser) regex(at *place, where path, v, beside doc.Raw) (*node, error) {
 	var x doc.Regex
 	switch v.Kind() {

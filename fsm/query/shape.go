@@ -1,8 +1,8 @@
 package query
 
 import (
-	"bytes"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -33,10 +33,6 @@ func ShapeOfUpdate(update doc.Raw) string {
 }
 
 func (s *shaper) update(v doc.Raw, depth int) {
-	if v.Kind() != doc.KindMap {
-		s.value()
-		return
-	}
 	s.each(v, func(name string, v doc.Raw) bool {
 		if depth == 0 && strings.HasPrefix(name, "$") {
 			s.update(v, 1)
@@ -62,10 +58,6 @@ func ShapeOfPipeline(stages doc.Raw) string {
 }
 
 func (s *shaper) stage(v doc.Raw, depth int) {
-	if v.Kind() != doc.KindMap {
-		s.value()
-		return
-	}
 	s.each(v, func(name string, v doc.Raw) bool {
 		if name == "$sort" || name == "$project" {
 			s.fields(v, depth+1)
@@ -92,8 +84,12 @@ type shaper struct{ b []byte }
 
 func (s *shaper) value() { s.b = append(s.b, '?') }
 
-// each writes a map, but for the fields that write leaves out.
+// each writes a map, but for the fields that write leaves out. Anything else is a value.
 func (s *shaper) each(v doc.Raw, write func(name string, v doc.Raw) bool) {
+	if v.Kind() != doc.KindMap {
+		s.value()
+		return
+	}
 	s.b = append(s.b, '{')
 	first := true
 	for it := v.Iter(); it.Next() && len(s.b) <= maxShape; {
@@ -115,17 +111,13 @@ func (s *shaper) each(v doc.Raw, write func(name string, v doc.Raw) bool) {
 // list writes an array, of elements with one shape the first.
 func (s *shaper) list(v doc.Raw, write func(doc.Raw)) {
 	s.b = append(s.b, '[')
-	var all [][]byte
+	var all []string
 	for it := v.Iter(); it.Next() && len(s.b) <= maxShape; {
 		start := len(s.b)
 		write(it.Value())
-		one := bytes.Clone(s.b[start:])
+		one := string(s.b[start:])
 		s.b = s.b[:start]
-		seen := false
-		for _, o := range all {
-			seen = seen || bytes.Equal(o, one)
-		}
-		if seen {
+		if slices.Contains(all, one) {
 			continue
 		}
 		if len(all) > 0 {
@@ -137,7 +129,7 @@ func (s *shaper) list(v doc.Raw, write func(doc.Raw)) {
 }
 
 func (s *shaper) filter(v doc.Raw, depth int) {
-	if v.Kind() != doc.KindMap || depth > maxDepth {
+	if depth > maxDepth {
 		s.value()
 		return
 	}
@@ -177,10 +169,6 @@ func (s *shaper) tests(v doc.Raw, depth int) {
 }
 
 func (s *shaper) fields(v doc.Raw, depth int) {
-	if v.Kind() != doc.KindMap {
-		s.value()
-		return
-	}
 	s.each(v, func(_ string, v doc.Raw) bool {
 		if n, whole := wholeNumber(v); whole && n >= -1 && n <= 1 || v.Kind() == doc.KindBool {
 			s.b = doc.Form2.AppendJSON(s.b, v)

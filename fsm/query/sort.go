@@ -220,8 +220,8 @@ func (s *Sort) arrayKey(m *matcher, dst []byte) ([]byte, error) {
 		}
 	}
 	var least, space []byte
-	var walk func(now []cursor, depth int) error
-	walk = func(now []cursor, depth int) error {
+	var walk func(now []cursor) error
+	walk = func(now []cursor) error {
 		var array, met doc.Raw
 		inside := make([]bool, len(now))
 		for i := range now {
@@ -255,7 +255,7 @@ func (s *Sort) arrayKey(m *matcher, dst []byte) ([]byte, error) {
 					next[i].done = next[i].part == len(s.keys[i].path.names)
 				}
 			}
-			return walk(next, depth+1)
+			return walk(next)
 		}
 		if array.Len() == 0 {
 			return each(undefined)
@@ -267,7 +267,7 @@ func (s *Sort) arrayKey(m *matcher, dst []byte) ([]byte, error) {
 		}
 		return nil
 	}
-	if err := walk(start, 0); err != nil {
+	if err := walk(start); err != nil {
 		return dst, err
 	}
 	return append(dst, least...), nil
@@ -298,9 +298,6 @@ func (p *path) toArray(c *cursor) (array, first doc.Raw) {
 			}
 		}
 		c.at, c.done = v, !ok || c.part == len(p.names)
-		if !ok {
-			c.at = nil
-		}
 	}
 	return nil, first
 }

@@ -75,24 +75,23 @@ func (t *sumTally) merge(_ *evaluator, a *Accumulator, state doc.Raw) error {
 }
 
 func (t *sumTally) value(dst []byte, e *evaluator, _ *Accumulator) []byte {
-	if t.mean {
-		return append(dst, e.mean(&t.total)...)
-	}
-	return append(dst, e.number(t.total.number())...)
+	return append(dst, t.result(e)...)
 }
 
 func (t *sumTally) size() int { return 160 }
 
-// mean is the sum divided by the number of numbers; null: there were none.
-func (e *evaluator) mean(t *total) doc.Raw {
-	if t.count == 0 {
+// result is the sum, or the mean: the sum divided by the number of numbers, and null if there were none.
+func (t *sumTally) result(e *evaluator) doc.Raw {
+	n, count := t.total.number(), t.total.count
+	switch {
+	case !t.mean:
+		return e.number(n)
+	case count == 0:
 		return null
+	case n.width < widthDecimal:
+		return e.float(n.float() / float64(count))
 	}
-	n := t.number()
-	if n.width < widthDecimal {
-		return e.float(n.float() / float64(t.count))
-	}
-	return e.number(number{width: widthDecimal, d: quotient(n.d, apd.New(int64(t.count), 0))})
+	return e.number(number{width: widthDecimal, d: quotient(n.d, apd.New(int64(count), 0))})
 }
 
 // extremeTally is $min and $max.
@@ -444,13 +443,7 @@ func (t *someTally) add(_ *evaluator, a *Accumulator, v doc.Raw, _ []byte) error
 	return a.tooLarge(t.bytes)
 }
 
-func (t *someTally) state(dst []byte) []byte {
-	dst = doc.AppendArrayHead(dst, len(t.all))
-	for _, v := range t.all {
-		dst = append(dst, v...)
-	}
-	return dst
-}
+func (t *someTally) state(dst []byte) []byte { return appendArray(dst, t.all) }
 
 func (t *someTally) merge(e *evaluator, a *Accumulator, state doc.Raw) error {
 	for it := state.Iter(); it.Next(); {

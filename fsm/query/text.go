@@ -1,6 +1,10 @@
 package query
 
-import "github.com/impossibledb/idb/client/doc"
+import (
+	"slices"
+
+	"github.com/impossibledb/idb/client/doc"
+)
 
 // Text is the $text condition of a filter. A text index decides it (package fsm/search), so the filter itself
 // lets every document pass it, and only a find may have one: see Options.Text.
@@ -46,14 +50,7 @@ func (n *node) withoutText() *node {
 	return simplify(out)
 }
 
-func (n *node) hasText() bool {
-	for _, kid := range n.kids {
-		if kid.hasText() {
-			return true
-		}
-	}
-	return n.op == opText
-}
+func (n *node) hasText() bool { return n.op == opText || slices.ContainsFunc(n.kids, (*node).hasText) }
 
 func (p *parser) parseText(at *place, v doc.Raw) (*node, error) {
 	switch {

@@ -11,20 +11,22 @@ import (
 // Operators of arrays.
 func init() {
 	modify(
-		&modifier{name: "$push", parse: parsePush, run: runPush, makes: true},
-		&modifier{name: "$addToSet", parse: parseAddToSet, run: runAddToSet, makes: true},
-		&modifier{name: "$pull", parse: parsePull, run: runPull, strict: true},
-		&modifier{name: "$pullAll", parse: parsePullAll, run: runPullAll, strict: true},
-		&modifier{name: "$pop", parse: parsePop, run: runPop, strict: true},
+		&modifier{name: "$push", parse: parsePush, run: onArray(codeBadValue, runPush), makes: true},
+		&modifier{name: "$addToSet", parse: parseAddToSet, run: onArray(codeBadValue, runAddToSet), makes: true},
+		&modifier{name: "$pull", parse: parsePull, run: onArray(codeBadValue, runPull), strict: true},
+		&modifier{name: "$pullAll", parse: parsePullAll, run: onArray(codeBadValue, runPullAll), strict: true},
+		&modifier{name: "$pop", parse: parsePop, run: onArray(codeTypeMismatch, runPop), strict: true},
 	)
 }
 
-// isArray refuses a value that is not one.
-func isArray(c *change, old doc.Raw, code int32) error {
-	if old == nil || old.Kind() == doc.KindArray {
-		return nil
+// onArray makes an operator reject a field that exists and is not an array.
+func onArray(code int32, run modification) modification {
+	return func(w *updater, c *change, old doc.Raw) (doc.Raw, error) {
+		if old != nil && old.Kind() != doc.KindArray {
+			return nil, c.at.failed(code, "the field is %s, not an array", old.Kind().Phrase())
+		}
+		return run(w, c, old)
 	}
-	return c.at.failed(code, "the field is %s, not an array", old.Kind().Phrase())
 }
 
 // push is what $push has beside values.
@@ -109,9 +111,6 @@ func pushSort(at *place, v doc.Raw) (*Sort, error) {
 }
 
 func runPush(w *updater, c *change, old doc.Raw) (doc.Raw, error) {
-	if err := isArray(c, old, codeBadValue); err != nil {
-		return nil, err
-	}
 	p, e := c.extra.(*push), &w.m.eval
 	n := old.Len()
 	at := n
@@ -149,17 +148,11 @@ func appendElements(dst []byte, array doc.Raw, from, to int) []byte {
 		return dst
 	}
 	it := array.Iter()
-	for range from {
-		it.Next()
-	}
-	start := it.End()
+	start := skipValues(array, it.End(), from)
 	if to == array.Len() {
 		return append(dst, array[start:]...)
 	}
-	for range to - from {
-		it.Next()
-	}
-	return append(dst, array[start:it.End()]...)
+	return append(dst, array[start:skipValues(array, start, to-from)]...)
 }
 
 // parseAddToSet takes $each only where it comes first; elsewhere it is a field.
@@ -180,9 +173,6 @@ func parseAddToSet(_ *updateParser, c *change) error {
 }
 
 func runAddToSet(w *updater, c *change, old doc.Raw) (doc.Raw, error) {
-	if err := isArray(c, old, codeBadValue); err != nil {
-		return nil, err
-	}
 	e := &w.m.eval
 	// The keys are those of the new values: there may be far more old ones.
 	missing := map[string]bool{}
@@ -260,9 +250,6 @@ func isLogical(name string) bool {
 }
 
 func runPull(w *updater, c *change, old doc.Raw) (doc.Raw, error) {
-	if err := isArray(c, old, codeBadValue); err != nil {
-		return nil, err
-	}
 	with := c.extra.(*condition)
 	e := &w.m.eval
 	var keep arrayBuilder
@@ -301,9 +288,6 @@ func parsePullAll(b *updateParser, c *change) error {
 }
 
 func runPullAll(w *updater, c *change, old doc.Raw) (doc.Raw, error) {
-	if err := isArray(c, old, codeBadValue); err != nil {
-		return nil, err
-	}
 	e := &w.m.eval
 	keep := slices.DeleteFunc(e.items(old), func(v doc.Raw) bool {
 		_, gone := slices.BinarySearchFunc(c.extra.([]doc.Raw), e.collated(v), doc.CompareOrdered)
@@ -320,9 +304,6 @@ func parsePop(_ *updateParser, c *change) error {
 }
 
 func runPop(w *updater, c *change, old doc.Raw) (doc.Raw, error) {
-	if err := isArray(c, old, codeTypeMismatch); err != nil {
-		return nil, err
-	}
 	if old.Len() == 0 {
 		return old, nil
 	}

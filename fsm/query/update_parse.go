@@ -23,13 +23,15 @@ type modifier struct {
 	name string
 	// parse reads the operand, beyond a plain value.
 	parse func(b *updateParser, c *change) error
-	// run answers the new value; nil: there is none. old is nil where there was none.
-	run func(w *updater, c *change, old doc.Raw) (doc.Raw, error)
+	run   modification
 	// makes: it makes a value where there is none.
 	makes bool
 	// strict: it fails where its path cannot be.
 	strict bool
 }
+
+// modification answers the new value; nil: there is none. old is nil where there was none.
+type modification func(w *updater, c *change, old doc.Raw) (doc.Raw, error)
 
 // modifiers has every operator of updates by its name. Groups add theirs when the
 // program starts.

@@ -127,14 +127,7 @@ func compareNames(a, b string) int {
 	return cmp.Compare(a, b)
 }
 
-func isDigits(name string) bool {
-	for i := range len(name) {
-		if name[i] < '0' || name[i] > '9' {
-			return false
-		}
-	}
-	return true
-}
+func isDigits(name string) bool { return strings.TrimLeft(name, decimalDigits) == "" }
 
 // disjoint refuses two changes of one value, and of values that lie in each other.
 // The changes are in order, so that only neighbours need to be compared.
