@@ -115,11 +115,7 @@ func (c *Counter) sampled() sampled {
 func fieldEnds(ends []int, x *index.Index, key []byte) []int {
 	start, share := 0, index.MaxKeyBytes/len(x.Spec().Fields)
 	for _, f := range x.Spec().Fields {
-		flip := byte(0)
-		if f.Descending {
-			flip = 0xff
-		}
-		n := doc.OrderedKeyLen(key[start:], flip)
+		n := doc.OrderedKeyLen(key[start:], flipOf(f.Descending))
 		if n == 0 || n > share {
 			n = min(share, len(key)-start)
 		}

@@ -134,31 +134,18 @@ func (a *applier) creates(act *action) (bool, error) {
 // create writes a new map for actions whose path leads through nothing.
 func (a *applier) create(lo, hi, off, depth int, inArray bool) (bool, error) {
 	head := len(a.dst)
-	a.dst = doc.AppendMapHead(a.dst, 0)
-	n := 0
-	for i := lo; i < hi; {
-		part := name(a.u.actions[i].path, off)
-		next := a.group(i, hi, off, part)
-		before := len(a.dst)
-		a.dst = doc.AppendText(a.dst, part)
-		present, err := a.value(i, next, off+len(part)+1, nil, depth, inArray)
-		if err != nil {
-			return false, err
-		}
-		if present {
-			n++
-		} else {
-			a.dst = a.dst[:before]
-		}
-		i = next
+	// No old field is in the way, so both forms have the new ones in the order of the actions.
+	if err := a.sorted(lo, hi, off, emptyMap, depth, inArray); err != nil {
+		return false, err
 	}
-	if n == 0 {
+	if emptyMap.Equal(a.dst[head:]) {
 		a.dst = a.dst[:head]
 		return false, nil
 	}
-	a.setHead(head, 0, n, true) // the depth was checked where a value was written
-	return true, nil
+	return true, nil // the depth was checked where a value was written
 }
+
+var emptyMap = doc.EmptyMap()
 
 func (a *applier) tooDeep(act *action) error {
 	return &Error{Code: api.CodeTooDeep, Op: act.op.String(), Path: shown(act.path),
@@ -172,28 +159,12 @@ func (a *applier) setHead(head, was, is int, isMap bool) {
 		return
 	}
 	var buf [5]byte
-	var h []byte
-	size := headSize(was)
+	size := len(doc.AppendArrayHead(buf[:0], was)) // that of a map has as many bytes
+	h := doc.AppendArrayHead(buf[:0], is)
 	if isMap {
 		h = doc.AppendMapHead(buf[:0], is)
-	} else {
-		h = doc.AppendArrayHead(buf[:0], is)
 	}
-	if len(h) != size {
-		a.dst = slices.Replace(a.dst, head, head+size, h...)
-		return
-	}
-	copy(a.dst[head:], h)
-}
-
-func headSize(n int) int {
-	switch {
-	case n <= 15:
-		return 1
-	case n <= 0xffff:
-		return 3
-	}
-	return 5
+	a.dst = slices.Replace(a.dst, head, head+size, h...)
 }
 
 // field is a run of actions on one field of a map: those whose paths have its
@@ -230,6 +201,23 @@ func find(fields []field, name []byte) (int, bool) {
 	return 0, false
 }
 
+// writeField writes what becomes of a field, whose old value is empty if there is none. It returns by how much
+// the map's number of fields changes.
+func (a *applier) writeField(f field, off int, old doc.Raw, depth int, inArray bool) (added int, err error) {
+	before := len(a.dst)
+	a.dst = doc.AppendText(a.dst, f.name)
+	present, err := a.value(f.lo, f.hi, off+len(f.name)+1, old, depth, inArray)
+	if present {
+		added++
+	} else {
+		a.dst = a.dst[:before]
+	}
+	if len(old) > 0 {
+		added--
+	}
+	return added, err
+}
+
 // mapping writes a map that exists. depth is its own nesting; inArray says that
 // it lies in an array, however far up. Fields keep their order, and new ones come
 // last.
@@ -254,34 +242,22 @@ func (a *applier) mapping(lo, hi, off int, old doc.Raw, depth int, inArray bool)
 		left--
 		a.dst = append(a.dst, old[copied:it.Start()]...)
 		copied = it.End()
-		before := len(a.dst)
-		a.dst = append(a.dst, old[it.Start():copied-len(it.Value())]...)
-		present, err := a.value(f.lo, f.hi, off+len(f.name)+1, it.Value(), depth, inArray)
+		added, err := a.writeField(*f, off, it.Value(), depth, inArray)
 		if err != nil {
 			return err
 		}
-		if !present {
-			a.dst = a.dst[:before]
-			n--
-		}
+		n += added
 	}
 	a.dst = append(a.dst, old[copied:]...)
-	for i := range fields {
-		f := &fields[i]
+	for _, f := range fields {
 		if f.met {
 			continue
 		}
-		before := len(a.dst)
-		a.dst = doc.AppendText(a.dst, f.name)
-		present, err := a.value(f.lo, f.hi, off+len(f.name)+1, nil, depth, inArray)
+		added, err := a.writeField(f, off, nil, depth, inArray)
 		if err != nil {
 			return err
 		}
-		if present {
-			n++
-		} else {
-			a.dst = a.dst[:before]
-		}
+		n += added
 	}
 	a.setHead(head, was, n, true)
 	return nil
@@ -298,15 +274,8 @@ func (a *applier) sorted(lo, hi, off int, old doc.Raw, depth int, inArray bool) 
 	for i := lo; i < hi; {
 		part := name(a.u.actions[i].path, off)
 		next := a.group(i, hi, off, part)
-		c := 1
-		for more {
-			if c = bytes.Compare(it.Key(), part); c >= 0 {
-				break
-			}
+		for more && bytes.Compare(it.Key(), part) < 0 {
 			more = it.Next()
-		}
-		if !more {
-			c = 1
 		}
 		// What lies before the field is copied, then the field is written.
 		upTo := len(old)
@@ -316,28 +285,15 @@ func (a *applier) sorted(lo, hi, off int, old doc.Raw, depth int, inArray bool) 
 		a.dst = append(a.dst, old[copied:upTo]...)
 		copied = upTo
 		var value doc.Raw
-		if c == 0 {
-			value = it.Value()
-			copied = it.End()
+		if more && bytes.Equal(it.Key(), part) {
+			value, copied = it.Value(), it.End()
+			more = it.Next()
 		}
-		before := len(a.dst)
-		a.dst = doc.AppendText(a.dst, part)
-		present, err := a.value(i, next, off+len(part)+1, value, depth, inArray)
+		added, err := a.writeField(field{name: part, lo: i, hi: next}, off, value, depth, inArray)
 		if err != nil {
 			return err
 		}
-		switch {
-		case !present:
-			a.dst = a.dst[:before]
-			if c == 0 {
-				n--
-			}
-		case c != 0:
-			n++
-		}
-		if c == 0 {
-			more = it.Next()
-		}
+		n += added
 		i = next
 	}
 	a.dst = append(a.dst, old[copied:]...)

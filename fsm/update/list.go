@@ -187,7 +187,7 @@ func (a *applier) list(act *action, old doc.Raw, depth int) (bool, error) {
 	case k != doc.KindArray:
 		return false, a.fail(act, "the field is %s, not an array", k.Phrase())
 	}
-	if adds && depth+1+max(act.depth, 0) > a.maxDepth {
+	if adds && depth+1+max(act.push.depth, 0) > a.maxDepth {
 		return false, a.tooDeep(act)
 	}
 	switch act.op {

@@ -433,11 +433,7 @@ func (g generator) operand(op string) any {
 }
 
 func TestModel(t *testing.T) {
-	var names []string
-	for op := range operators {
-		names = append(names, op)
-	}
-	slices.Sort(names)
+	names := slices.Compact(slices.Sorted(slices.Values(operatorNames[1:])))
 	seed := testutil.Seed(t)
 	runs := 60_000
 	if testing.Short() {

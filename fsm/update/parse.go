@@ -34,13 +34,14 @@ func Parse(raw doc.Raw, form doc.Form) (*Update, error) {
 	u.actions = u.inline[:0]
 	for it := raw.Iter(); it.Next(); {
 		name := it.Key()
-		op, known := operators[string(name)]
-		if !known {
+		i := slices.Index(operatorNames[:], string(name))
+		if i <= 0 {
 			if len(name) > 0 && name[0] == '$' {
 				return nil, bad("", "", "unknown operator %s; there are %s", quote(string(name)), operatorList)
 			}
 			return nil, bad("", string(name), `an update is made of operators, such as {"$set": {%s: …}}; to replace the whole document, put it`, quote(string(name)))
 		}
+		op := operator(i)
 		if it.Value().Kind() != doc.KindMap {
 			return nil, bad(op.String(), "", "wants a map from paths to operands, not %s", it.Value().Kind().Phrase())
 		}
@@ -84,23 +85,11 @@ func (u *Update) add(op operator, path []byte, operand doc.Raw) error {
 		u.renames++
 		u.actions = append(u.actions, action{op: opRenameTo, path: to, other: stored})
 	case opPush:
-		spec, err := parsePush(path, operand, u.form)
-		if err != nil {
-			return err
-		}
-		a.push, a.depth = spec, spec.depth
+		a.push, err = parsePush(path, operand, u.form)
 	case opAddToSet:
-		spec, err := parseAddToSet(path, operand)
-		if err != nil {
-			return err
-		}
-		a.push, a.depth = spec, spec.depth
+		a.push, err = parseAddToSet(path, operand)
 	case opPull:
-		m, err := parsePull(path, operand)
-		if err != nil {
-			return err
-		}
-		a.pull = m
+		a.pull, err = parsePull(path, operand)
 	case opPop:
 		if v, ok := number(operand); !ok || v != 1 && v != -1 {
 			return bad(op.String(), string(path), "wants 1 (remove the last element) or -1 (the first)")
@@ -116,7 +105,7 @@ func (u *Update) add(op operator, path []byte, operand doc.Raw) error {
 		}
 	}
 	u.actions = append(u.actions, a)
-	return nil
+	return err
 }
 
 func isCurrentDate(operand doc.Raw) bool {

@@ -121,25 +121,9 @@ const (
 	opCurrentDate
 )
 
-// operators are the names that a user writes. $rename is parsed into its two ends.
-var operators = map[string]operator{
-	"$set":         opSet,
-	"$setOnInsert": opSetOnInsert,
-	"$unset":       opUnset,
-	"$inc":         opInc,
-	"$mul":         opMul,
-	"$min":         opMin,
-	"$max":         opMax,
-	"$rename":      opRenameFrom,
-	"$push":        opPush,
-	"$pull":        opPull,
-	"$addToSet":    opAddToSet,
-	"$pop":         opPop,
-	"$currentDate": opCurrentDate,
-}
-
 const operatorList = "$addToSet, $currentDate, $inc, $max, $min, $mul, $pop, $pull, $push, $rename, $set, $setOnInsert, $unset"
 
+// operatorNames are the names that a user writes. $rename is parsed into its two ends.
 var operatorNames = [...]string{
 	opSet:         "$set",
 	opSetOnInsert: "$setOnInsert",
