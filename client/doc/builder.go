@@ -216,10 +216,7 @@ func (b *Builder) widen(f *buildFrame) {
 	} else {
 		h = AppendArrayHead(h, f.n)
 	}
-	more := len(h) - 1
-	b.dst = append(b.dst, head[:more]...)
-	copy(b.dst[f.body+more:], b.dst[f.body:len(b.dst)-more])
-	copy(b.dst[f.head:], h)
+	b.dst = slices.Replace(b.dst, f.head, f.body, h...)
 }
 
 // unique refuses a name that occurs twice in the innermost map.
@@ -238,21 +235,9 @@ func (b *Builder) sort(f *buildFrame) {
 	entries := b.entries[f.entries:]
 	entries[len(entries)-1].end = uint32(len(b.dst))
 	dst := b.dst
-	if len(entries) <= 12 {
-		for i := 1; i < len(entries); i++ {
-			e := entries[i]
-			j := i
-			for j > 0 && bytes.Compare(dst[entries[j-1].key:entries[j-1].keyEnd], dst[e.key:e.keyEnd]) > 0 {
-				entries[j] = entries[j-1]
-				j--
-			}
-			entries[j] = e
-		}
-	} else {
-		slices.SortFunc(entries, func(x, y buildEntry) int {
-			return bytes.Compare(dst[x.key:x.keyEnd], dst[y.key:y.keyEnd])
-		})
-	}
+	slices.SortFunc(entries, func(x, y buildEntry) int {
+		return bytes.Compare(dst[x.key:x.keyEnd], dst[y.key:y.keyEnd])
+	})
 	scratch := b.scratch[:0]
 	for i, e := range entries {
 		if i > 0 {

@@ -8,6 +8,7 @@ import (
 	"math"
 	"math/big"
 	"math/bits"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -118,20 +119,12 @@ func (d decimal) append(dst []byte) []byte {
 	case exp < 0 && first >= -6:
 		// A point within the digits, or zeros in front of them.
 		for ; n <= -exp; n++ {
-			dst = append(dst, 0)
-			copy(dst[start+1:], dst[start:])
-			dst[start] = '0'
+			dst = slices.Insert(dst, start, '0')
 		}
-		dst = append(dst, 0)
-		point := len(dst) - 1 + exp
-		copy(dst[point+1:], dst[point:])
-		dst[point] = '.'
-		return dst
+		return slices.Insert(dst, len(dst)+exp, '.')
 	}
 	if n > 1 {
-		dst = append(dst, 0)
-		copy(dst[start+2:], dst[start+1:])
-		dst[start+1] = '.'
+		dst = slices.Insert(dst, start+1, '.')
 	}
 	dst = append(dst, 'E')
 	if first >= 0 {
@@ -230,18 +223,23 @@ scan:
 	if exp < -decimalBias || exp > decimalMaxExp {
 		return bad("its exponent is out of range")
 	}
-	var hi, lo uint64
-	for j := range n + kept {
+	hi, lo := paddedDigits(digits[:n], n+kept)
+	return decimal{hi: sign | uint64(exp+decimalBias)<<49 | hi, lo: lo}, nil
+}
+
+// paddedDigits is the integer of n digits that begins with the given ones, and ends with zeros.
+func paddedDigits(digits []byte, n int) (hi, lo uint64) {
+	for i := range n {
 		digit := uint64(0)
-		if j < n {
-			digit = uint64(digits[j] - '0')
+		if i < len(digits) {
+			digit = uint64(digits[i] - '0')
 		}
 		over, low := bits.Mul64(lo, 10)
 		var carry uint64
 		lo, carry = bits.Add64(low, digit, 0)
 		hi = hi*10 + over + carry
 	}
-	return decimal{hi: sign | uint64(exp+decimalBias)<<49 | hi, lo: lo}, nil
+	return hi, lo
 }
 
 // rat is the exact value of a finite number.
@@ -280,13 +278,7 @@ func uintMagnitude(v uint64, space []byte) magnitude {
 func floatMagnitude(f float64, space []byte) magnitude {
 	text := strconv.AppendFloat(space[:0], math.Abs(f), 'e', 766, 64)
 	e := bytes.IndexByte(text, 'e')
-	exp := 0
-	for _, c := range text[e+2:] {
-		exp = exp*10 + int(c-'0')
-	}
-	if text[e+1] == '-' {
-		exp = -exp
-	}
+	exp, _ := strconv.Atoi(string(text[e+1:]))
 	text[1] = text[0] // in place of the point
 	return magnitude{exp + 1, bytes.TrimRight(text[1:e], "0")}
 }

@@ -194,11 +194,7 @@ func (d *decoder) value(info *typeInfo, v reflect.Value, depth int) error {
 		if err != nil {
 			return err
 		}
-		if x == nil {
-			v.SetZero()
-		} else {
-			v.Set(reflect.ValueOf(x))
-		}
+		v.Set(reflect.ValueOf(x)) // not nil: null was handled above
 		return nil
 	case opRaw:
 		p, err := d.skip()

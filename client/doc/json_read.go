@@ -1,9 +1,8 @@
 package doc
 
 import (
-	"encoding/base64"
-	"math"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -298,16 +297,8 @@ func (p *jsonParser) escapedText(begin, i int) int {
 		switch c := src[i+1]; c {
 		case '"', '\\', '/':
 			s = append(s, c)
-		case 'b':
-			s = append(s, '\b')
-		case 'f':
-			s = append(s, '\f')
-		case 'n':
-			s = append(s, '\n')
-		case 'r':
-			s = append(s, '\r')
-		case 't':
-			s = append(s, '\t')
+		case 'b', 'f', 'n', 'r', 't':
+			s = append(s, "\b\f\n\r\t"[strings.IndexByte("bfnrt", c)])
 		case 'u':
 			r := hex4(src[i+2:])
 			if r < 0 {
@@ -339,21 +330,11 @@ func hex4(b []byte) rune {
 	if len(b) < 4 {
 		return -1
 	}
-	var r rune
-	for _, c := range b[:4] {
-		switch {
-		case c >= '0' && c <= '9':
-			c -= '0'
-		case c >= 'a' && c <= 'f':
-			c -= 'a' - 10
-		case c >= 'A' && c <= 'F':
-			c -= 'A' - 10
-		default:
-			return -1
-		}
-		r = r<<4 | rune(c)
+	r, err := strconv.ParseUint(string(b[:4]), 16, 16)
+	if err != nil {
+		return -1
 	}
-	return r
+	return rune(r)
 }
 
 // number reads an int or a float.
@@ -468,63 +449,42 @@ func (p *jsonParser) special(f buildFrame, e buildEntry) bool {
 		p.syntax(p.at-1, name+" must be alone in its object (wrap the object in $literal to store it as it is)")
 		return true
 	}
-	value := Raw(p.dst[e.keyEnd:])
-	bad := func(wants string) {
+	var out []byte
+	var wants string
+	if value := Raw(p.dst[e.keyEnd:]); name == jsonDate {
+		out, wants = unwrapForm1Date(p.scratch[:0], value)
+	} else {
+		out, wants = p.unwrap(name, value)
+	}
+	if wants != "" {
 		p.syntax(p.at-1, name+" wants "+wants)
-	}
-	// The parts of value that are needed are copied before it is overwritten.
-	replace := func(write func(dst []byte) []byte) {
-		p.dst = write(p.dst[:f.head])
-		p.entries = p.entries[:f.entries]
-		p.frames = p.frames[:len(p.frames)-1]
-	}
-	switch name {
-	case jsonDate:
-		var t time.Time
-		if ms, ok := value.Int(); ok {
-			t = time.UnixMilli(ms)
-		} else {
-			text, _ := value.Text()
-			var err error
-			if t, err = time.Parse(time.RFC3339Nano, string(text)); err != nil {
-				bad(`an RFC 3339 time such as "2026-01-02T03:04:05.678Z", or Unix milliseconds`)
-				return true
-			}
-		}
-		if !timeInRange(t.Unix(), uint32(t.Nanosecond())) {
-			bad("a time in the years 1 to 9999")
-			return true
-		}
-		replace(func(dst []byte) []byte { return AppendTime(dst, t) })
-	case jsonBytes:
-		text, ok := value.Text()
-		decoded := make([]byte, base64.StdEncoding.DecodedLen(len(text)))
-		n, err := base64.StdEncoding.Strict().Decode(decoded, text)
-		if !ok || err != nil {
-			bad("a string of standard base64 with padding")
-			return true
-		}
-		replace(func(dst []byte) []byte { return AppendBytes(dst, decoded[:n]) })
-	case jsonFloat:
-		var v float64
-		switch text, _ := value.Text(); string(text) {
-		case "NaN":
-			v = math.NaN()
-		case "Infinity":
-			v = math.Inf(1)
-		case "-Infinity":
-			v = math.Inf(-1)
-		default:
-			bad(`"NaN", "Infinity" or "-Infinity"`)
-			return true
-		}
-		replace(func(dst []byte) []byte { return AppendFloat(dst, v) })
-	case jsonLiteral:
-		if value.Kind() != KindMap {
-			bad("an object")
-			return true
-		}
-		replace(func(dst []byte) []byte { return append(dst, value...) })
+	} else {
+		p.replace(f, out)
 	}
 	return true
+}
+
+// replace closes the innermost map, whose frame is f, and puts a value in its place. The value lies in scratch.
+func (p *jsonParser) replace(f buildFrame, value []byte) {
+	p.dst = append(p.dst[:f.head], value...)
+	p.scratch = value
+	p.entries = p.entries[:f.entries]
+	p.frames = p.frames[:len(p.frames)-1]
+}
+
+// unwrapForm1Date is unwrapDate without the years and the texts that only Form2 has.
+func unwrapForm1Date(dst []byte, v Raw) (out []byte, wants string) {
+	ms, ok := v.Int()
+	t := time.UnixMilli(ms)
+	if !ok {
+		text, _ := v.Text()
+		var err error
+		if t, err = time.Parse(time.RFC3339Nano, string(text)); err != nil {
+			return nil, `an RFC 3339 time such as "2026-01-02T03:04:05.678Z", or Unix milliseconds`
+		}
+	}
+	if !timeInRange(t.Unix(), uint32(t.Nanosecond())) {
+		return nil, "a time in the years 1 to 9999"
+	}
+	return AppendTime(dst, t), ""
 }

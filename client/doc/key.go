@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"math"
-	"math/bits"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -216,17 +215,7 @@ func (d decimal) floor() (f float64, n int64, isInt bool) {
 func appendExactDecimal(dst []byte, d decimal) []byte {
 	var space [magnitudeRoom]byte
 	m := d.magnitude(space[:])
-	var hi, lo uint64
-	for i := range decimalDigits {
-		digit := uint64(0)
-		if i < len(m.digits) {
-			digit = uint64(m.digits[i] - '0')
-		}
-		over, low := bits.Mul64(lo, 10)
-		var carry uint64
-		lo, carry = bits.Add64(low, digit, 0)
-		hi = hi*10 + over + carry
-	}
+	hi, lo := paddedDigits(m.digits, decimalDigits)
 	start := len(dst)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(m.exp-1+1<<13))
 	dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, hi), lo)

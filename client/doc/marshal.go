@@ -248,12 +248,7 @@ func (m *marshaler) value(info *typeInfo, v reflect.Value) {
 		}
 		m.Bytes(v.Bytes())
 	case opByteArray:
-		if !v.CanAddr() {
-			c := reflect.New(v.Type()).Elem()
-			c.Set(v)
-			v = c
-		}
-		m.Bytes(v.Bytes())
+		m.Bytes(addressable(v).Bytes())
 	case opTime:
 		m.time(v.Interface().(time.Time))
 	case opOwn:
@@ -338,6 +333,16 @@ func (m *marshaler) structure(info *typeInfo, v reflect.Value) {
 	m.End()
 }
 
+// addressable is v, or a copy of it if it has no address.
+func addressable(v reflect.Value) reflect.Value {
+	if v.CanAddr() {
+		return v
+	}
+	c := reflect.New(v.Type()).Elem()
+	c.Set(v)
+	return c
+}
+
 // isEmpty is encoding/json's notion of empty.
 func isEmpty(v reflect.Value) bool {
 	switch v.Kind() {
@@ -391,12 +396,7 @@ func (m *marshaler) method(info *typeInfo, v reflect.Value) {
 		return
 	}
 	if info.encPointer {
-		if !v.CanAddr() {
-			c := reflect.New(v.Type()).Elem()
-			c.Set(v)
-			v = c
-		}
-		v = v.Addr()
+		v = addressable(v).Addr()
 	}
 	switch i := v.Interface(); info.enc {
 	case opCustom:

@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"math"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -98,10 +99,7 @@ func (p *jsonParser) wrapper(f buildFrame) bool {
 	case out == nil:
 		p.syntax(p.at-1, found+" must be alone in its object (wrap the object in $literal to store it as it is)")
 	default:
-		p.dst = append(p.dst[:f.head], out...)
-		p.scratch = out
-		p.entries = p.entries[:f.entries]
-		p.frames = p.frames[:len(p.frames)-1]
+		p.replace(f, out)
 	}
 	return true
 }
@@ -140,6 +138,15 @@ func (p *jsonParser) binary(text, subtype string, ok bool) (out []byte, wants st
 // unwrap is what an object with one name stands for.
 func (p *jsonParser) unwrap(name string, v Raw) (out []byte, wants string) {
 	dst := p.scratch[:0]
+	if name == jsonBytes { // first, because Str would copy its text
+		text, ok := v.Text()
+		data := make([]byte, base64.StdEncoding.DecodedLen(len(text)))
+		n, err := base64.StdEncoding.Strict().Decode(data, text)
+		if !ok || err != nil {
+			return nil, "a string of standard base64 with padding"
+		}
+		return AppendBytes(dst, data[:n]), ""
+	}
 	text, isText := v.Str()
 	n, isInt := v.Int()
 	if isText && (name == "$numberInt" || name == "$numberLong") {
@@ -253,11 +260,6 @@ func (p *jsonParser) unwrap(name string, v Raw) (out []byte, wants string) {
 			return AppendMinKey(dst), ""
 		}
 		return AppendMaxKey(dst), ""
-	case jsonBytes:
-		if data, err := base64.StdEncoding.Strict().DecodeString(text); isText && err == nil {
-			return AppendBytes(dst, data), ""
-		}
-		return nil, "a string of standard base64 with padding"
 	case jsonLiteral:
 		if v.Kind() == KindMap {
 			return append(dst, v...), ""
@@ -268,14 +270,7 @@ func (p *jsonParser) unwrap(name string, v Raw) (out []byte, wants string) {
 }
 
 // isNumberText keeps out what strconv takes beside decimal numbers: 0x10, 1_0.
-func isNumberText(s string) bool {
-	for _, c := range s {
-		if (c < '0' || c > '9') && c != '.' && c != '-' && c != '+' && c != 'e' && c != 'E' {
-			return false
-		}
-	}
-	return true
-}
+func isNumberText(s string) bool { return strings.Trim(s, "0123456789.-+eE") == "" }
 
 func unwrapDate(dst []byte, v Raw, text string) (out []byte, wants string) {
 	if ms, ok := v.Int(); ok {
