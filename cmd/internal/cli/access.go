@@ -114,10 +114,8 @@ Examples:
 
 Examples:
   idb provider drop corp`,
-					Flags: clientFlags(),
-					Action: func(c *cli.Context) error {
-						return a.withDB(c, func(ctx context.Context, db *client.DB) error { return db.DropProvider(ctx, c.Args().First()) })
-					},
+					Flags:  clientFlags(),
+					Action: a.withName((*client.DB).DropProvider),
 				},
 			},
 		},

@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode"
 
 	"github.com/urfave/cli/v2"
 
@@ -121,9 +119,7 @@ func (a *app) columns(format string, all []client.Raw) error {
 	}
 	for _, row := range t.lines() {
 		for i, cell := range row {
-			if strings.ContainsFunc(cell, unicode.IsControl) { // it would break the row, or drive the terminal
-				row[i] = strconv.Quote(cell)
-			}
+			row[i] = display.Printable(cell)
 		}
 	}
 	return a.printTable(t)

@@ -149,7 +149,7 @@ standard error. Run idb COMMAND --help for details and examples.`,
 			[]*cli.Command{a.branchCommand(), a.diffCommand()},
 			[]*cli.Command{a.migrateCommand()},
 			[]*cli.Command{a.pluginCommand(), a.registryCommand()},
-			a.transferCommands(),
+			[]*cli.Command{a.importCommand(), a.exportCommand()},
 			a.backupCommands(),
 			[]*cli.Command{a.privacyCommand(), a.vaultCommand()},
 			a.certCommands(),
@@ -255,6 +255,14 @@ func (a *app) getenv(name string) string {
 // say writes a line for eyes.
 func (a *app) say(format string, args ...any) {
 	fmt.Fprintf(a.Err, format+"\n", args...)
+}
+
+// sayDone confirms an action unless it has failed, and returns its error.
+func (a *app) sayDone(err error, format string, args ...any) error {
+	if err == nil {
+		a.say(format, args...)
+	}
+	return err
 }
 
 const defaultTimeout = 15 * time.Second

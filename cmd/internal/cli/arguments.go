@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -170,4 +171,14 @@ func unknownCommand(l line) error {
 		return exit.Usagef("%s: unknown command %q, did you mean %s %s? (see %s --help)", l.name(), l.words[0], l.name(), best, l.name())
 	}
 	return exit.Usagef("%s: unknown command %q (see %s --help)", l.name(), l.words[0], l.name())
+}
+
+// rejectFlags returns a usage error for the first of the named flags that is set. why has %s for its name.
+func rejectFlags(c *cli.Context, why string, names ...string) error {
+	for _, name := range names {
+		if c.IsSet(name) {
+			return exit.Usagef("%s: %s", c.Command.HelpName, fmt.Sprintf(why, name))
+		}
+	}
+	return nil
 }

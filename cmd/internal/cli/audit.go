@@ -133,7 +133,6 @@ func (a *app) auditSet(c *cli.Context, what client.Audited) error {
 }
 
 func (a *app) auditList(c *cli.Context) (err error) {
-	format := c.String("output")
 	f := oversight.Filter{User: c.String("user"), Collection: c.String("collection")}
 	if kind := c.String("kind"); kind != "" {
 		if f.Kind, err = audit.ParseKind(kind); err != nil {
@@ -158,7 +157,7 @@ func (a *app) auditList(c *cli.Context) (err error) {
 		if more {
 			a.say("showing the newest %d matching records (raise --limit for more)", limit)
 		}
-		return a.printAudit(all, format)
+		return a.printAudit(all, c.String("output"))
 	})
 }
 
@@ -213,11 +212,8 @@ func (a *app) auditExport(ctx context.Context, c *cli.Context, db *client.DB) er
 	if path == "" || path == "-" {
 		return write(a.out)
 	}
-	if err := transfer.WriteTarget(ctx, path, write); err != nil {
-		return err
-	}
-	a.say("%s exported to %s", display.Plural(records, "audit record"), path)
-	return nil
+	err = transfer.WriteTarget(ctx, path, write)
+	return a.sayDone(err, "%s exported to %s", display.Plural(records, "audit record"), path)
 }
 
 func (a *app) auditVerify(c *cli.Context) error {

@@ -186,18 +186,13 @@ func (a *app) copies(c *cli.Context) (backup.Store, error) {
 
 // backupError gives what the package backup refuses its exit code.
 func backupError(err error) error {
-	var moment *backup.MomentError
-	var occupied *backup.OccupiedError
-	var index *backup.IndexConflictError
-	var key *backup.WrongKeyError
 	switch {
-	case err == nil:
-		return nil
-	case errors.As(err, &moment), errors.Is(err, backup.ErrNone):
+	case errors.As(err, new(*backup.MomentError)), errors.Is(err, backup.ErrNone):
 		return exit.With(exit.NotFound, err)
-	case errors.As(err, &occupied), errors.As(err, &index), errors.Is(err, backup.ErrInUse), errors.Is(err, backup.ErrForeign):
+	case errors.As(err, new(*backup.OccupiedError)), errors.As(err, new(*backup.IndexConflictError)),
+		errors.Is(err, backup.ErrInUse), errors.Is(err, backup.ErrForeign):
 		return exit.With(exit.Conflict, err)
-	case errors.As(err, &key), errors.Is(err, backup.ErrNewer):
+	case errors.As(err, new(*backup.WrongKeyError)), errors.Is(err, backup.ErrNewer):
 		return exit.With(exit.Refused, err)
 	}
 	return err
@@ -264,7 +259,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 	if o.Into != "" && len(o.Collections) != 1 {
 		return exit.Usagef("idb backup restore: --into needs one --collection")
 	}
-	at, set, err := readTime(c, time.Now())
+	at, set, err := readTimeOf(c, "at", time.Now())
 	if err != nil {
 		return err
 	}
@@ -316,7 +311,6 @@ type copyView struct {
 }
 
 func (a *app) backupList(c *cli.Context) error {
-	format := c.String("output")
 	store, err := a.copies(c)
 	if err != nil {
 		return err
@@ -340,7 +334,7 @@ func (a *app) backupList(c *cli.Context) error {
 			}
 		}
 	}
-	if format == "json" {
+	if c.String("output") == "json" {
 		return jsonLines(a, views)
 	}
 	t := table{head: []string{"TIME", "TYPE", "COLLECTIONS", "CONTENTS", "SIZE", "NOTE"}, right: map[int]bool{2: true, 4: true}}
@@ -364,7 +358,7 @@ func (a *app) backupVerify(c *cli.Context) error {
 		return err
 	}
 	p, started, wrong := new(backup.Progress), time.Now(), 0
-	bar := display.StartProgress(a.Err, "verify", 0, func() (int64, int64) { return 0, p.Records.Load() })
+	bar := a.copyProgress("verify", p)
 	defer bar.Close()
 	all, files, err := backup.Verify(c.Context, store, key, p, func(err error) {
 		wrong++
@@ -420,9 +414,6 @@ func (a *app) backupKey(c *cli.Context) error {
 		return exit.Refusedf("%s cannot be written: %w", path, exit.Bare(err))
 	}
 	_, err = fmt.Fprintf(f, "# public key: %s\n%s\n", key.Public(), key)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	a.say("%s: the key for backups that are encrypted for %s", path, key.Public())
-	return nil
+	err = errors.Join(err, f.Sync(), f.Close())
+	return a.sayDone(err, "%s: the key for backups that are encrypted for %s", path, key.Public())
 }

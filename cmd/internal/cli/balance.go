@@ -37,7 +37,6 @@ Examples:
   idb cluster balance on`,
 		Flags: clientFlags(&cli.BoolFlag{Name: "dry-run", Usage: "report proposed moves without making them"}, outputFlag("text")),
 		Action: func(c *cli.Context) error {
-			format := c.String("output")
 			mode := c.Args().First()
 			if c.Bool("dry-run") && mode == "" {
 				mode = client.BalanceDryRun.String()
@@ -45,7 +44,7 @@ Examples:
 				return exit.Usagef("idb cluster balance: --dry-run and %s are mutually exclusive", mode)
 			}
 			if mode == "" {
-				return a.showBalance(c, format)
+				return a.showBalance(c)
 			}
 			want, err := api.ParseBalance(mode)
 			if err != nil {
@@ -56,37 +55,27 @@ Examples:
 				if err != nil {
 					return err
 				}
-				if format == "json" {
-					return a.printJSON(map[string]any{"balance": want})
-				}
-				_, err = fmt.Fprintln(a.out, reply.Text)
-				return err
+				return a.printResult(c, map[string]any{"balance": want}, reply.Text+"\n")
 			})
 		},
 	}
 }
 
-func (a *app) showBalance(c *cli.Context, format string) error {
+func (a *app) showBalance(c *cli.Context) error {
 	limit, err := a.timeout(c, statusPatience)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(c.Context, limit)
-	defer cancel()
-	view, err := a.status(ctx, c)
+	view, err := a.status(c, limit)
 	if err != nil {
 		return err
 	}
 	if !view.health.Formed {
 		return exit.With(exit.Unavailable, errors.New(view.Problems[0]))
 	}
-	if format == "json" {
-		return a.printJSON(view.Balance)
-	}
 	var b strings.Builder
 	view.Balance.write(&b)
-	_, err = a.out.Write([]byte(b.String()))
-	return err
+	return a.printResult(c, view.Balance, b.String())
 }
 
 // balanceView is what is known of the balancer. It is also its JSON.

@@ -47,15 +47,19 @@ func (a *app) printSubmitted(c *cli.Context, job *client.JobInfo, err error) err
 	return err
 }
 
+// prompt asks a question, and returns the word that is typed.
+func (a *app) prompt(question string) (typed string) {
+	fmt.Fprint(a.Err, question)
+	_, _ = fmt.Fscanln(a.answers(), &typed)
+	return typed
+}
+
 // confirmed asks on a terminal for a word, unless --yes is given.
 func (a *app) confirmed(c *cli.Context, question, word string) bool {
 	if _, asks := display.Terminal(a.answers()); !asks || c.Bool("yes") {
 		return true
 	}
-	fmt.Fprint(a.Err, question)
-	var typed string
-	_, _ = fmt.Fscanln(a.answers(), &typed)
-	return typed == word
+	return a.prompt(question) == word
 }
 
 // timestampOf reads a flag with a time, or with a duration before the servers' time. It is 0 if the flag is not set.
@@ -152,7 +156,7 @@ Examples:
 Examples:
   idb branch list -o json`,
 			Flags:  clientFlags(outputFlag("table")),
-			Action: a.branchList,
+			Action: a.onDB(a.branchList),
 		}, {
 			Name: "drop", ArgsUsage: "NAME",
 			Usage: "drop a branch with all its collections",
@@ -177,26 +181,24 @@ func (a *app) branchCreate(c *cli.Context) error {
 	})
 }
 
-func (a *app) branchList(c *cli.Context) error {
+func (a *app) branchList(ctx context.Context, c *cli.Context, db *client.DB) error {
 	type line struct {
 		Name        string   `json:"name"`
 		Source      string   `json:"source"`
 		At          string   `json:"at"`
 		Collections []string `json:"collections"`
 	}
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		branches, err := db.Branches(ctx)
-		if err != nil {
-			return err
-		}
-		var lines []line
-		t := table{head: []string{"NAME", "SOURCE", "AS OF", "COLLECTIONS"}}
-		for _, b := range branches {
-			lines = append(lines, line{b.Name, b.Source, timeText(b.At), b.Sources})
-			t.rows = append(t.rows, []string{b.Name, b.Source, timeText(b.At), strings.Join(b.Sources, ", ")})
-		}
-		return printList(a, c, lines, t)
-	})
+	branches, err := db.Branches(ctx)
+	if err != nil {
+		return err
+	}
+	var lines []line
+	t := table{head: []string{"NAME", "SOURCE", "AS OF", "COLLECTIONS"}}
+	for _, b := range branches {
+		lines = append(lines, line{b.Name, b.Source, timeText(b.At), b.Sources})
+		t.rows = append(t.rows, []string{b.Name, b.Source, timeText(b.At), strings.Join(b.Sources, ", ")})
+	}
+	return printList(a, c, lines, t)
 }
 
 func (a *app) branchDrop(c *cli.Context) error {
@@ -205,10 +207,7 @@ func (a *app) branchDrop(c *cli.Context) error {
 		return exit.Usagef("idb branch drop: that is not %q; nothing was dropped", name)
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		if err := db.DropBranch(ctx, name); err != nil {
-			return err
-		}
-		a.say("dropped the branch %s", name)
-		return nil
+		err := db.DropBranch(ctx, name)
+		return a.sayDone(err, "dropped the branch %s", name)
 	})
 }

@@ -48,10 +48,7 @@ func (a *app) certRevoke(c *cli.Context) error {
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		err := db.RevokeCertificate(ctx, r)
-		if err == nil {
-			a.say("revoked the certificate with the serial number %s", r.Serial)
-		}
-		return err
+		return a.sayDone(err, "revoked the certificate with the serial number %s", r.Serial)
 	})
 }
 

@@ -65,7 +65,6 @@ Examples:
 }
 
 func (a *app) check(c *cli.Context) (err error) {
-	format := c.String("output")
 	var o check.Options
 	if o.Groups, err = groupList(c.String("group")); err != nil {
 		return exit.Usagef("idb check: --group %q: %w", c.String("group"), err)
@@ -94,7 +93,7 @@ func (a *app) check(c *cli.Context) (err error) {
 		}
 		return err
 	}
-	if format == "json" {
+	if c.String("output") == "json" {
 		err = a.printJSON(struct {
 			*check.Report
 			Verdict string `json:"verdict"`
@@ -181,15 +180,6 @@ func writeCheck(w io.Writer, r *check.Report) error {
 		t.rows = append(t.rows, row)
 	}
 	t.write(&b)
-	section := func(title string, lines []string) {
-		if len(lines) == 0 {
-			return
-		}
-		fmt.Fprintf(&b, "\n%s:\n", title)
-		for _, l := range lines {
-			fmt.Fprintf(&b, "  %s\n", l)
-		}
-	}
 	var wrong, warnings []string
 	found, listed := uint64(len(r.Findings)), uint64(len(r.All()))
 	for _, g := range r.Groups {
@@ -208,9 +198,9 @@ func writeCheck(w io.Writer, r *check.Report) error {
 	if found > listed {
 		wrong = append(wrong, fmt.Sprintf("and %s more", display.Thousands(int64(found-listed))))
 	}
-	section("Wrong", wrong)
-	section("Not compared", r.Incompletes())
-	section("Warnings", warnings)
+	writeSection(&b, "Wrong", wrong)
+	writeSection(&b, "Not compared", r.Incompletes())
+	writeSection(&b, "Warnings", warnings)
 	fmt.Fprintf(&b, "\n%s (%.1f s)\n", verdictText(r), r.Seconds)
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -67,6 +67,15 @@ func (a *app) printJSON(v any) error {
 	return enc.Encode(v)
 }
 
+// printResult prints a value as JSON, or else its text, as --output says.
+func (a *app) printResult(c *cli.Context, v any, text string) error {
+	if c.String("output") == "json" {
+		return a.printJSON(v)
+	}
+	_, err := a.out.WriteString(text)
+	return err
+}
+
 func (a *app) clusterInit() *cli.Command {
 	return &cli.Command{
 		Name:  "init",
@@ -100,7 +109,6 @@ Examples:
 }
 
 func (a *app) clusterInitAction(c *cli.Context) error {
-	format := c.String("output")
 	nodes, err := addressList(c.String("nodes"))
 	if err != nil {
 		return exit.Usagef("idb cluster init: --nodes: %w", err)
@@ -130,7 +138,7 @@ func (a *app) clusterInitAction(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if format == "json" {
+	if c.String("output") == "json" {
 		return a.printJSON(reply)
 	}
 	t := reply.Topology
@@ -248,7 +256,6 @@ Examples:
 }
 
 func (a *app) clusterStatusAction(c *cli.Context) error {
-	format := c.String("output")
 	limit, err := a.timeout(c, statusPatience)
 	if err != nil {
 		return err
@@ -256,9 +263,7 @@ func (a *app) clusterStatusAction(c *cli.Context) error {
 	until := time.Now().Add(c.Duration("wait"))
 	var view statusView
 	for {
-		ctx, cancel := context.WithTimeout(c.Context, limit)
-		view, err = a.status(ctx, c)
-		cancel()
+		view, err = a.status(c, limit)
 		if err == nil && len(view.Problems) == 0 || !time.Now().Before(until) {
 			break
 		}
@@ -270,7 +275,7 @@ func (a *app) clusterStatusAction(c *cli.Context) error {
 		return err
 	}
 	switch {
-	case format == "json":
+	case c.String("output") == "json":
 		err = a.printJSON(view)
 	case view.health.Formed:
 		err = view.writeTable(a.out)
@@ -284,10 +289,12 @@ func (a *app) clusterStatusAction(c *cli.Context) error {
 	return err
 }
 
-// status asks the cluster once. A node that belongs to none, a new one or one
+// status asks the cluster once, within a time limit. A node that belongs to none, a new one or one
 // that lost its directory, knows nothing of the others: then each of the
 // addresses is asked by itself.
-func (a *app) status(ctx context.Context, c *cli.Context) (statusView, error) {
+func (a *app) status(c *cli.Context, limit time.Duration) (statusView, error) {
+	ctx, cancel := context.WithTimeout(c.Context, limit)
+	defer cancel()
 	view, err := a.statusAt(ctx, c, a.addr(c))
 	addrs := strings.Split(a.addr(c), ",")
 	if err != nil || view.health.Formed || len(addrs) == 1 {
@@ -356,7 +363,6 @@ Examples:
 }
 
 func (a *app) clusterLeadersAction(c *cli.Context) error {
-	format := c.String("output")
 	place, err := api.ParseLeaders(c.Args().First())
 	if err != nil {
 		return exit.Usagef("idb cluster leaders: %w", err)
@@ -378,11 +384,7 @@ func (a *app) clusterLeadersAction(c *cli.Context) error {
 		return err
 	}
 	view := newLeadersView(*t)
-	if format == "json" {
-		return a.printJSON(view)
-	}
-	_, err = fmt.Fprintln(a.out, view)
-	return err
+	return a.printResult(c, view, view.String()+"\n")
 }
 
 // awaitLeaders waits, as long as --wait says, until leaders are where they
@@ -390,9 +392,7 @@ func (a *app) clusterLeadersAction(c *cli.Context) error {
 func (a *app) awaitLeaders(c *cli.Context, place client.Leaders) error {
 	until := time.Now().Add(c.Duration("wait"))
 	for c.IsSet("wait") {
-		ctx, cancel := context.WithTimeout(c.Context, statusPatience)
-		view, err := a.status(ctx, c)
-		cancel()
+		view, err := a.status(c, statusPatience)
 		away := view.away()
 		if err == nil && len(away) == 0 {
 			return nil

@@ -388,19 +388,14 @@ func (a *app) collectionShow(ctx context.Context, c *cli.Context, db *client.DB)
 func (a *app) collectionDrop(c *cli.Context) error {
 	name := c.Args().First()
 	if _, asks := display.Terminal(a.answers()); asks && !c.Bool("yes") {
-		fmt.Fprintf(a.Err, "drop %s with all its documents and history? Type its name to confirm: ", name)
-		var typed string
-		_, _ = fmt.Fscanln(a.answers(), &typed)
+		typed := a.prompt("drop " + name + " with all its documents and history? Type its name to confirm: ")
 		if typed != name {
 			return exit.Usagef("idb collection drop: %q is not %q; nothing was dropped", typed, name)
 		}
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		if err := db.DropCollection(ctx, name); err != nil {
-			return err
-		}
-		a.say("dropped %s", name)
-		return nil
+		err := db.DropCollection(ctx, name)
+		return a.sayDone(err, "dropped %s", name)
 	})
 }
 

@@ -47,7 +47,7 @@ Examples:
 				&cli.DurationFlag{Name: "worker-timeout", Usage: "`DURATION` of silence after which others take over", DefaultText: "30s"},
 				limitFlag(),
 			),
-			Action: a.consumerRead,
+			Action: a.onStream(a.consumerRead),
 		}, {
 			Name:  "list",
 			Usage: "list consumer groups and sinks, with their lag",
@@ -109,32 +109,30 @@ func (a *app) withName(change func(*client.DB, context.Context, string) error) c
 	}
 }
 
-func (a *app) consumerRead(c *cli.Context) error {
+func (a *app) consumerRead(ctx context.Context, c *cli.Context, db *client.DB) error {
 	const batch = 1000
 	o := client.WorkerOptions{Name: c.String("worker"), Timeout: c.Duration("worker-timeout")}
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		limit, printed := c.Uint("limit"), uint(0)
-		for limit == 0 || printed < limit {
-			// A batch is committed as a whole, so the worker restarts with smaller ones near the limit.
-			if limit > 0 {
-				o.MaxEvents = int(min((limit-printed+1)/2, batch))
-			}
-			working, restart := context.WithCancel(ctx)
-			err := db.Consume(working, c.Args().First(), o, func(_ context.Context, events []*client.Event) error {
-				for _, e := range events {
-					_, _ = a.out.Write(append(appendEvent(a.out.AvailableBuffer(), e), '\n')) // Flush reports the error
-				}
-				if printed += uint(len(events)); limit > 0 && printed+uint(o.MaxEvents) > limit {
-					restart()
-				}
-				return a.out.Flush()
-			})
-			if restart(); ctx.Err() != nil || !errors.Is(err, context.Canceled) {
-				return err
-			}
+	limit, printed := c.Uint("limit"), uint(0)
+	for limit == 0 || printed < limit {
+		// A batch is committed as a whole, so the worker restarts with smaller ones near the limit.
+		if limit > 0 {
+			o.MaxEvents = int(min((limit-printed+1)/2, batch))
 		}
-		return nil
-	})
+		working, restart := context.WithCancel(ctx)
+		err := db.Consume(working, c.Args().First(), o, func(_ context.Context, events []*client.Event) error {
+			for _, e := range events {
+				_, _ = a.out.Write(append(appendEvent(a.out.AvailableBuffer(), e), '\n')) // Flush reports the error
+			}
+			if printed += uint(len(events)); limit > 0 && printed+uint(o.MaxEvents) > limit {
+				restart()
+			}
+			return a.out.Flush()
+		})
+		if restart(); ctx.Err() != nil || !errors.Is(err, context.Canceled) {
+			return err
+		}
+	}
+	return nil
 }
 
 func (a *app) consumerList(c *cli.Context) error {

@@ -66,9 +66,7 @@ func (b *bundle) add(name string, data []byte) {
 	if err == nil {
 		_, err = w.Write(data)
 	}
-	if b.err == nil {
-		b.err = err
-	}
+	b.err = cmp.Or(b.err, err)
 }
 
 func (b *bundle) addJSON(name string, v any) {
@@ -123,8 +121,7 @@ func (a *app) debugBundle(c *cli.Context) error {
 		return err
 	}
 	b := &bundle{folder: "idb-debug-" + time.Now().UTC().Format("20060102-150405")}
-	path := c.Args().First()
-	path = cmp.Or(path, b.folder+".zip")
+	path := cmp.Or(c.Args().First(), b.folder+".zip")
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return exit.Usagef("cannot write %s: %w", path, exit.Bare(err))

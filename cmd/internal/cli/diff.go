@@ -140,8 +140,9 @@ func changeText(subject string, old, now doc.Raw) string {
 	return fmt.Sprintf("~ %s: %s -> %s", subject, valueJSON(old), valueJSON(now))
 }
 
+// valueJSON returns nil for a value that is missing or was deleted.
 func valueJSON(v doc.Raw) json.RawMessage {
-	if v == nil {
+	if len(v) == 0 {
 		return nil
 	}
 	return doc.Form2.AppendJSON(nil, v)

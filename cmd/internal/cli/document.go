@@ -193,11 +193,6 @@ func prefixFlag() cli.Flag {
 	return &cli.StringFlag{Name: "prefix", Usage: "`TEXT`: include only IDs with this prefix"}
 }
 
-// readTime reads --at: a time, or how long ago.
-func readTime(c *cli.Context, now time.Time) (t time.Time, set bool, err error) {
-	return readTimeOf(c, "at", now)
-}
-
 // readTimeOf reads a flag with a time, or how long ago.
 func readTimeOf(c *cli.Context, flag string, now time.Time) (t time.Time, set bool, err error) {
 	v := c.String(flag)
@@ -564,7 +559,7 @@ func (a *app) get(c *cli.Context) error {
 }
 
 func readOptions(c *cli.Context) (opts []client.ReadOption, err error) {
-	at, set, err := readTime(c, time.Now())
+	at, set, err := readTimeOf(c, "at", time.Now())
 	if err != nil {
 		return nil, err
 	}

@@ -48,9 +48,7 @@ func (a *app) explain(c *cli.Context, err error) error {
 	if !errors.As(err, &e) || c.Context.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(c.Context, statusPatience)
-	defer cancel()
-	view, statusErr := a.status(ctx, c)
+	view, statusErr := a.status(c, statusPatience)
 	if statusErr != nil {
 		return err
 	}

@@ -14,10 +14,6 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-func (a *app) transferCommands() []*cli.Command {
-	return []*cli.Command{a.importCommand(), a.exportCommand()}
-}
-
 func (a *app) exportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "export", Category: "Collections", ArgsUsage: "[COLLECTION...]",

@@ -309,10 +309,8 @@ func (a *app) distinct(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		for _, v := range values {
-			if _, err := fmt.Fprintf(a.out, "%s\n", doc.Form2.AppendJSON(nil, v)); err != nil {
-				return err
-			}
+		if err := a.columns("json", values); err != nil {
+			return err
 		}
 		return a.reportQuery(c, cost)
 	})

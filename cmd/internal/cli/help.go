@@ -69,8 +69,7 @@ func writeCommands(b *strings.Builder, cmds []*cli.Command) {
 		rows[c.Category] = append(rows[c.Category], [2]string{c.Name, c.Usage})
 	}
 	for _, category := range order {
-		title := category
-		title = cmp.Or(title, "Commands")
+		title := cmp.Or(category, "Commands")
 		fmt.Fprintf(b, "\n%s:\n", title)
 		writeRows(b, rows[category])
 	}

@@ -143,10 +143,8 @@ func (a *app) importAction(c *cli.Context) (err error) {
 	if c.String("from") != "" {
 		return a.liveImport(c, &m)
 	}
-	for _, flag := range []string{"check", "once", "skip-compare", "from-password-file"} {
-		if c.IsSet(flag) {
-			return exit.Usagef("idb import: --%s requires --from", flag)
-		}
+	if err := rejectFlags(c, "--%s requires --from", "check", "once", "skip-compare", "from-password-file"); err != nil {
+		return err
 	}
 	if m.FileOptions, err = importOptionsOf(c); err != nil {
 		return err
@@ -255,15 +253,14 @@ func surveyTable(s *transfer.Summary) string {
 
 // liveImport is idb import --from.
 func (a *app) liveImport(c *cli.Context, m *transfer.Importer) error {
-	for _, flag := range []string{"folder", "id", "on-conflict", "dry-run", "stop-on-error", "format", "encoding", "delimiter", "header", "decimal", "types", "sheet"} {
-		if c.IsSet(flag) {
-			return exit.Usagef("idb import: --%s applies to files, not to --from", flag)
-		}
+	err := rejectFlags(c, "--%s applies to files, not to --from", "folder", "id", "on-conflict", "dry-run",
+		"stop-on-error", "format", "encoding", "delimiter", "header", "decimal", "types", "sheet")
+	if err == nil && c.Bool("check") {
+		err = rejectFlags(c, "--check copies nothing, so it cannot have --%s",
+			"once", "replace", "skip-compare", "rejects", "bypass-validation")
 	}
-	for _, flag := range []string{"once", "replace", "skip-compare", "rejects", "bypass-validation"} {
-		if c.IsSet(flag) && c.Bool("check") {
-			return exit.Usagef("idb import: --check copies nothing, so it cannot have --%s", flag)
-		}
+	if err != nil {
+		return err
 	}
 	uri, err := a.sourceURI(c)
 	if err != nil {

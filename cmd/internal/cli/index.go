@@ -94,7 +94,7 @@ Examples:
 Examples:
   idb index list cities`,
 				Flags:  clientFlags(outputFlag("table")),
-				Action: a.indexList,
+				Action: a.printIndexes((*client.Collection).Indexes, indexTable),
 			},
 			{
 				Name: "status", ArgsUsage: "COLLECTION",
@@ -106,7 +106,7 @@ group, because a document has several entries or a truncated key.
 Examples:
   idb index status cities`,
 				Flags:  clientFlags(outputFlag("table")),
-				Action: a.indexStatus,
+				Action: a.printIndexes((*client.Collection).IndexStatus, progressTable),
 			},
 			{
 				Name: "hide", ArgsUsage: "COLLECTION INDEX",
@@ -252,46 +252,31 @@ func newIndexView(i *client.IndexInfo) indexView {
 
 func (v *indexView) optionsText() string {
 	var out []string
-	if v.Automatic {
-		out = append(out, "automatic")
+	add := func(has bool, text string) {
+		if has {
+			out = append(out, text)
+		}
 	}
-	if v.Kind != "" {
-		out = append(out, strings.TrimSpace(v.Kind+" "+string(v.Options)))
-	}
-	if len(v.Include) > 0 {
-		out = append(out, "--include "+strings.Join(v.Include, ","))
-	}
-	if v.Unique {
-		out = append(out, "--unique")
-	}
-	if v.Global {
-		out = append(out, "--global")
-	}
-	if v.Expires != "" {
-		out = append(out, "--expire-after "+v.Expires)
-	}
-	if v.Collation != nil {
-		out = append(out, "--collation "+string(v.Collation))
-	}
-	if v.Project != nil {
-		out = append(out, "--project "+string(v.Project))
-	}
-	if v.Sparse {
-		out = append(out, "--sparse")
-	}
-	if v.Where != nil {
-		out = append(out, "--where "+string(v.Where))
-	}
-	if v.Hidden {
-		out = append(out, "--hidden")
-	}
+	add(v.Automatic, "automatic")
+	add(v.Kind != "", strings.TrimSpace(v.Kind+" "+string(v.Options)))
+	add(len(v.Include) > 0, "--include "+strings.Join(v.Include, ","))
+	add(v.Unique, "--unique")
+	add(v.Global, "--global")
+	add(v.Expires != "", "--expire-after "+v.Expires)
+	add(v.Collation != nil, "--collation "+string(v.Collation))
+	add(v.Project != nil, "--project "+string(v.Project))
+	add(v.Sparse, "--sparse")
+	add(v.Where != nil, "--where "+string(v.Where))
+	add(v.Hidden, "--hidden")
 	return orDash(strings.Join(out, " "))
 }
 
-// printIndexes prints a table of indexes, or a line of JSON for each.
-func (a *app) printIndexes(c *cli.Context, list func(context.Context, *client.Collection) ([]client.IndexInfo, error), rows func([]indexView) table) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		infos, err := list(ctx, db.Collection(c.Args().First()))
+// printIndexes returns an action that prints a table of indexes, or a line of JSON for each.
+func (a *app) printIndexes(
+	list func(*client.Collection, context.Context) ([]client.IndexInfo, error), rows func([]indexView) table,
+) cli.ActionFunc {
+	return a.onDB(func(ctx context.Context, c *cli.Context, db *client.DB) error {
+		infos, err := list(db.Collection(c.Args().First()), ctx)
 		if err != nil {
 			return err
 		}
@@ -301,12 +286,6 @@ func (a *app) printIndexes(c *cli.Context, list func(context.Context, *client.Co
 		}
 		return printList(a, c, views, rows(views))
 	})
-}
-
-func (a *app) indexList(c *cli.Context) error {
-	return a.printIndexes(c, func(ctx context.Context, users *client.Collection) ([]client.IndexInfo, error) {
-		return users.Indexes(ctx)
-	}, indexTable)
 }
 
 func indexTable(views []indexView) table {
@@ -324,12 +303,6 @@ func indexTable(views []indexView) table {
 		t.rows = append(t.rows, []string{views[i].Name, strings.Join(views[i].Fields, ","), state, views[i].optionsText()})
 	}
 	return t
-}
-
-func (a *app) indexStatus(c *cli.Context) error {
-	return a.printIndexes(c, func(ctx context.Context, users *client.Collection) ([]client.IndexInfo, error) {
-		return users.IndexStatus(ctx)
-	}, progressTable)
 }
 
 func progressTable(views []indexView) table {
@@ -379,18 +352,12 @@ func (a *app) indexExpire(c *cli.Context) error {
 		return exit.Usagef("%q is not a duration (example: 30m)", c.Args().Get(2))
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		if err := db.Collection(c.Args().First()).ExpireIndex(ctx, c.Args().Get(1), after); err != nil {
-			return err
-		}
-		a.say("documents now expire %v after the date in index %s", after, c.Args().Get(1))
-		return nil
+		err := db.Collection(c.Args().First()).ExpireIndex(ctx, c.Args().Get(1), after)
+		return a.sayDone(err, "documents now expire %v after the date in index %s", after, c.Args().Get(1))
 	})
 }
 
 func (a *app) indexDrop(ctx context.Context, c *cli.Context, db *client.DB) error {
-	if err := db.Collection(c.Args().First()).DropIndex(ctx, c.Args().Get(1)); err != nil {
-		return err
-	}
-	a.say("dropped index %s", c.Args().Get(1))
-	return nil
+	err := db.Collection(c.Args().First()).DropIndex(ctx, c.Args().Get(1))
+	return a.sayDone(err, "dropped index %s", c.Args().Get(1))
 }

@@ -34,7 +34,7 @@ Examples:
   idb job list
   idb job list --all -o json`,
 			Flags:  clientFlags(outputFlag("table"), &cli.BoolFlag{Name: "all", Usage: "also list the submitted jobs that have ended"}),
-			Action: a.jobList,
+			Action: a.onDB(a.jobList),
 		}, {
 			Name: "show", ArgsUsage: "ID",
 			Usage: "show a job's progress in each shard group",
@@ -44,7 +44,7 @@ no such job.
 Examples:
   idb job show index-7`,
 			Flags:  clientFlags(outputFlag("table")),
-			Action: a.jobList,
+			Action: a.onDB(a.jobList),
 		}, {
 			Name: "cancel", ArgsUsage: "ID",
 			Usage: "cancel a job",
@@ -55,7 +55,7 @@ The exit code is 4 if there is no such job, and 3 if it cannot be canceled.
 Examples:
   idb job cancel index-7`,
 			Flags:  clientFlags(outputFlag("table")),
-			Action: a.jobCancel,
+			Action: a.onDB(a.jobCancel),
 		}, {
 			Name: "wait", ArgsUsage: "ID",
 			Usage: "wait for a submitted job and print its result",
@@ -81,35 +81,31 @@ Examples:
 }
 
 // jobList lists all jobs, or shows the one that the argument names.
-func (a *app) jobList(c *cli.Context) error {
-	format := c.String("output")
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		list := db.Jobs
-		if c.Bool("all") || c.Args().Present() {
-			list = db.JobHistory
+func (a *app) jobList(ctx context.Context, c *cli.Context, db *client.DB) error {
+	list := db.Jobs
+	if c.Bool("all") || c.Args().Present() {
+		list = db.JobHistory
+	}
+	jobs, unreachable, err := list(ctx)
+	if err != nil {
+		return err
+	}
+	var incomplete error
+	if len(unreachable) > 0 {
+		incomplete = exit.With(exit.Incomplete, errors.New("tasks of these nodes are missing: "+strings.Join(unreachable, "; ")))
+	}
+	if id := c.Args().First(); c.Args().Present() {
+		jobs = slices.DeleteFunc(jobs, func(j client.JobInfo) bool { return j.ID != id })
+		if len(jobs) == 0 {
+			return errors.Join(incomplete, exit.With(exit.NotFound, fmt.Errorf("there is no job %s (see idb job list)", id)))
 		}
-		jobs, unreachable, err := list(ctx)
-		if err != nil {
-			return err
-		}
-		var incomplete error
-		if len(unreachable) > 0 {
-			incomplete = exit.With(exit.Incomplete, errors.New("tasks of these nodes are missing: "+strings.Join(unreachable, "; ")))
-		}
-		if id := c.Args().First(); c.Args().Present() {
-			jobs = slices.DeleteFunc(jobs, func(j client.JobInfo) bool { return j.ID != id })
-			if len(jobs) == 0 {
-				return errors.Join(incomplete, exit.With(exit.NotFound, fmt.Errorf("there is no job %s (see idb job list)", id)))
-			}
-		}
-		if format == "table" {
-			_, err = a.out.WriteString(jobsText(jobs, c.Args().Present()))
-		}
-		for i := 0; format == "json" && i < len(jobs) && err == nil; i++ {
-			err = a.line(jobs[i])
-		}
-		return errors.Join(err, incomplete)
-	})
+	}
+	if c.String("output") == "json" {
+		err = jsonLines(a, jobs)
+	} else {
+		_, err = a.out.WriteString(jobsText(jobs, c.Args().Present()))
+	}
+	return errors.Join(err, incomplete)
 }
 
 func jobsText(jobs []client.JobInfo, withTasks bool) string {
@@ -157,18 +153,15 @@ func jobProgress(kind string, done, total uint64) string {
 	return amount(done) + "/" + amount(total)
 }
 
-func (a *app) jobCancel(c *cli.Context) error {
-	format := c.String("output")
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		id := c.Args().First()
-		effect, err := db.CancelJob(ctx, id)
-		if err != nil {
-			return err
-		}
-		if format == "json" {
-			return a.line(map[string]string{"id": id, "effect": effect})
-		}
-		a.say("canceled %s: %s", id, effect)
-		return nil
-	})
+func (a *app) jobCancel(ctx context.Context, c *cli.Context, db *client.DB) error {
+	id := c.Args().First()
+	effect, err := db.CancelJob(ctx, id)
+	if err != nil {
+		return err
+	}
+	if c.String("output") == "json" {
+		return a.line(map[string]string{"id": id, "effect": effect})
+	}
+	a.say("canceled %s: %s", id, effect)
+	return nil
 }

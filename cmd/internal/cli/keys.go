@@ -52,10 +52,8 @@ Examples:
 
 Examples:
   idb key revoke shop`,
-				Flags: clientFlags(),
-				Action: func(c *cli.Context) error {
-					return a.withDB(c, func(ctx context.Context, db *client.DB) error { return db.RevokeKey(ctx, c.Args().First()) })
-				},
+				Flags:  clientFlags(),
+				Action: a.withName((*client.DB).RevokeKey),
 			},
 		},
 	}

@@ -226,11 +226,8 @@ func (a *app) linkDrop(c *cli.Context) error {
 func (a *app) linkSwitchover(c *cli.Context) error {
 	o := client.SwitchoverOptions{Addresses: splitAddresses(c.String("target-addr")), IgnoreWarnings: c.Bool("ignore-warnings")}
 	return a.withBoth(c, 5*time.Minute, func(ctx context.Context, db, source *client.DB) error {
-		if err := db.Switchover(ctx, source, c.Args().First(), o); err != nil {
-			return err
-		}
-		a.say("this cluster is now the primary, and the other one is its standby")
-		return nil
+		err := db.Switchover(ctx, source, c.Args().First(), o)
+		return a.sayDone(err, "this cluster is now the primary, and the other one is its standby")
 	})
 }
 

@@ -40,14 +40,6 @@ func idJSON(id string) json.RawMessage {
 	return valueJSON(value)
 }
 
-// optionalJSON is valueJSON for a value that is empty if it was deleted.
-func optionalJSON(value []byte) json.RawMessage {
-	if len(value) == 0 {
-		return nil
-	}
-	return valueJSON(value)
-}
-
 func (a *app) linkList(ctx context.Context, c *cli.Context, db *client.DB) error {
 	status, err := db.Links(ctx)
 	if err != nil {
@@ -127,7 +119,7 @@ func (a *app) linkParked(ctx context.Context, c *cli.Context, db *client.DB) (er
 	}
 	for p, err := range db.ParkedChanges(ctx, c.Args().First()) {
 		if err == nil {
-			err = a.line(map[string]any{"transaction": p.Transaction, "collection": p.Collection, "id": idJSON(p.Document), "document": optionalJSON(p.Body), "reason": p.Reason})
+			err = a.line(map[string]any{"transaction": p.Transaction, "collection": p.Collection, "id": idJSON(p.Document), "document": valueJSON(p.Body), "reason": p.Reason})
 		}
 		if err != nil {
 			return err

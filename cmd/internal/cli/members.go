@@ -133,9 +133,7 @@ func (a *app) sendMembers(c *cli.Context, req client.MembersRequest, kind string
 func (a *app) awaitMoves(c *cli.Context, catalog uint64, kind string, moving func(statusView) (n int, each []string)) error {
 	until, told := time.Now().Add(c.Duration("wait")), time.Now()
 	for c.IsSet("wait") {
-		ctx, cancel := context.WithTimeout(c.Context, statusPatience)
-		view, err := a.status(ctx, c)
-		cancel()
+		view, err := a.status(c, statusPatience)
 		left, each := 0, []string(nil)
 		if err == nil {
 			left, each = moving(view)

@@ -273,10 +273,7 @@ func (a *app) migrateAccept(c *cli.Context) error {
 		if err == nil && c.String("output") == "json" {
 			return a.line(map[string]string{"name": files[i].Name, "checksum": files[i].Checksum})
 		}
-		if err == nil {
-			a.say("recorded the current text of %s", files[i].Name)
-		}
-		return err
+		return a.sayDone(err, "recorded the current text of %s", files[i].Name)
 	})
 }
 

@@ -83,9 +83,6 @@ func newRecoveryViews(s api.ClusterStatus) (out []recoveryView) {
 }
 
 func (v recoveryView) String() string {
-	names := make([]string, len(v.Groups))
-	for i, g := range v.Groups {
-		names[i] = g.Name
-	}
-	return fmt.Sprintf("on %s without %s: writes shortly before then may be missing from %s", v.Time.Format(time.RFC3339), strings.Join(v.Lost, ", "), strings.Join(names, ", "))
+	groups := commaList(v.Groups, func(g recoveredGroup) string { return g.Name })
+	return fmt.Sprintf("on %s without %s: writes shortly before then may be missing from %s", v.Time.Format(time.RFC3339), strings.Join(v.Lost, ", "), groups)
 }

@@ -48,10 +48,10 @@ func cappedSizeOf(c *cli.Context) (uint64, error) {
 
 // tail is idb find --follow.
 func (a *app) tail(c *cli.Context, filter any, opts []client.ReadOption) error {
-	for _, flag := range []string{"sort", "skip", "limit", "near", "cursor", "output", "at", "snapshot", "stale", "cost", "hint", "require-index", "max-cost", "explain"} {
-		if c.IsSet(flag) {
-			return exit.Usagef("idb find: --follow cannot be combined with --%s", flag)
-		}
+	err := rejectFlags(c, "--follow cannot be combined with --%s", "sort", "skip", "limit", "near", "cursor",
+		"output", "at", "snapshot", "stale", "cost", "hint", "require-index", "max-cost", "explain")
+	if err != nil {
+		return err
 	}
 	if a.tx != nil {
 		return exit.Usagef("idb find: --follow cannot be used in a transaction")

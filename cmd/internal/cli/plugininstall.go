@@ -87,10 +87,7 @@ func (a *app) pluginPublish(c *cli.Context) error {
 		return err
 	}
 	path, err := h.Publish(c.Context, p, key)
-	if err == nil {
-		a.say("wrote %s (idb registry build adds it to the index)", path)
-	}
-	return err
+	return a.sayDone(err, "wrote %s (idb registry build adds it to the index)", path)
 }
 
 func (a *app) pluginSearch(c *cli.Context) error {
@@ -248,10 +245,7 @@ func (a *app) granted(capabilities api.PluginCapabilities) bool {
 	if _, asks := display.Terminal(a.answers()); !asks {
 		return false
 	}
-	fmt.Fprintf(a.Err, "Allow the plugin to %s? Type yes: ", registry.Printable(capabilities.String()))
-	var typed string
-	_, _ = fmt.Fscanln(a.answers(), &typed)
-	return typed == "yes"
+	return a.prompt("Allow the plugin to "+registry.Printable(capabilities.String())+"? Type yes: ") == "yes"
 }
 
 // describePlugin returns printable lines that say what a plugin is and does.

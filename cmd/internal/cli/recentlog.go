@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"io"
 	"sync"
 )
@@ -38,11 +39,7 @@ func (l *recentLog) Bytes() []byte {
 	defer l.mu.Unlock()
 	all := append(append(make([]byte, 0, len(l.ring)), l.ring[l.next:]...), l.ring[:l.next]...)
 	if len(l.ring) == recentBytes { // the first line is cut off
-		for i, c := range all {
-			if c == '\n' {
-				return all[i+1:]
-			}
-		}
+		return all[bytes.IndexByte(all, '\n')+1:]
 	}
 	return all
 }

@@ -190,13 +190,7 @@ What would be lost:
 	}
 }
 
-func groupNames(ids []placement.GroupID) string {
-	names := make([]string, len(ids))
-	for i, g := range ids {
-		names[i] = g.String()
-	}
-	return strings.Join(names, ", ")
-}
+func groupNames(ids []placement.GroupID) string { return commaList(ids, placement.GroupID.String) }
 
 func nothingLeft(gone []placement.GroupID) string {
 	if len(gone) == 0 {
@@ -206,11 +200,7 @@ func nothingLeft(gone []placement.GroupID) string {
 }
 
 func lostNames(lost []admin.Member) string {
-	names := make([]string, len(lost))
-	for i, m := range lost {
-		names[i] = string(m.ID)
-	}
-	return strings.Join(names, ", ")
+	return commaList(lost, func(m admin.Member) string { return string(m.ID) })
 }
 
 func knownNodes(reports []*admin.Report) string {

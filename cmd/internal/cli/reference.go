@@ -39,7 +39,7 @@ Examples:
 					&cli.StringFlag{Name: "on-delete", Usage: "`ACTION` when the target is deleted: restrict, cascade or set-null", Value: string(client.Restrict)},
 					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the check of the existing documents"},
 				),
-				Action: a.referenceAdd,
+				Action: a.onStream(a.referenceAdd),
 			},
 			{
 				Name: "list", ArgsUsage: "[COLLECTION]",
@@ -49,7 +49,7 @@ Examples:
 Examples:
   idb reference list -o json`,
 				Flags:  clientFlags(outputFlag("table")),
-				Action: a.referenceList,
+				Action: a.onDB(a.referenceList),
 			},
 			{
 				Name: "check", ArgsUsage: "COLLECTION FIELD TARGET",
@@ -60,7 +60,7 @@ reference need not exist, and nothing is changed. The exit code is 5 if there is
 Examples:
   idb reference check invoices customer customers`,
 				Flags:  clientFlags(),
-				Action: a.referenceCheck,
+				Action: a.onStream(a.referenceCheck),
 			},
 			{
 				Name: "drop", ArgsUsage: "COLLECTION FIELD",
@@ -78,67 +78,61 @@ Examples:
 	}
 }
 
-func (a *app) referenceAdd(c *cli.Context) error {
+func (a *app) referenceAdd(ctx context.Context, c *cli.Context, db *client.DB) error {
 	r := client.Reference{Field: c.Args().Get(1), To: c.Args().Get(2), OnDelete: reference.Action(c.String("on-delete"))}
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		from := db.Collection(c.Args().First())
-		if err := from.AddReference(ctx, r); err != nil || c.Bool("no-wait") {
-			return err
-		}
-		return from.AwaitReference(ctx, r.Field)
-	})
+	from := db.Collection(c.Args().First())
+	if err := from.AddReference(ctx, r); err != nil || c.Bool("no-wait") {
+		return err
+	}
+	return from.AwaitReference(ctx, r.Field)
 }
 
-func (a *app) referenceList(c *cli.Context) error {
+func (a *app) referenceList(ctx context.Context, c *cli.Context, db *client.DB) error {
 	type line struct {
 		Collection string `json:"collection"`
 		client.Reference
 	}
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		only := c.Args().First()
-		if only != "" {
-			if _, err := db.DescribeCollection(ctx, only); err != nil {
-				return err
-			}
-		}
-		all, err := db.References(ctx)
-		if err != nil {
+	only := c.Args().First()
+	if only != "" {
+		if _, err := db.DescribeCollection(ctx, only); err != nil {
 			return err
 		}
-		var lines []line
-		t := table{head: []string{"COLLECTION", "FIELD", "TARGET", "ON DELETE", "STATE"}}
-		for _, name := range slices.Sorted(maps.Keys(all)) {
-			for _, r := range all[name] {
-				if only == "" || only == name || only == r.To {
-					lines, t.rows = append(lines, line{name, r}), append(t.rows, []string{name, r.Field, r.To, string(r.OnDelete), string(r.State)})
-				}
+	}
+	all, err := db.References(ctx)
+	if err != nil {
+		return err
+	}
+	var lines []line
+	t := table{head: []string{"COLLECTION", "FIELD", "TARGET", "ON DELETE", "STATE"}}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		for _, r := range all[name] {
+			if only == "" || only == name || only == r.To {
+				lines, t.rows = append(lines, line{name, r}), append(t.rows, []string{name, r.Field, r.To, string(r.OnDelete), string(r.State)})
 			}
 		}
-		return printList(a, c, lines, t)
-	})
+	}
+	return printList(a, c, lines, t)
 }
 
-func (a *app) referenceCheck(c *cli.Context) error {
+func (a *app) referenceCheck(ctx context.Context, c *cli.Context, db *client.DB) error {
 	type line struct {
 		ID    string          `json:"id"`
 		Value json.RawMessage `json:"value"`
 	}
 	r := client.Reference{Field: c.Args().Get(1), To: c.Args().Get(2)}
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		var dangling int64
-		for d, err := range db.Collection(c.Args().First()).DanglingValues(ctx, r) {
-			if err == nil {
-				err = a.line(line{doc.FormatID(d.ID), display.JSON(d.Value)})
-			}
-			if err != nil {
-				return err
-			}
-			dangling++
+	var dangling int64
+	for d, err := range db.Collection(c.Args().First()).DanglingValues(ctx, r) {
+		if err == nil {
+			err = a.line(line{doc.FormatID(d.ID), display.JSON(d.Value)})
 		}
-		if dangling > 0 {
-			return exit.With(exit.Conflict, fmt.Errorf("%s: values of %s without a target in %s: %s", c.Args().First(), r.Field, r.To, display.Thousands(dangling)))
+		if err != nil {
+			return err
 		}
-		a.say("%s: every value of %s has its target in %s", c.Args().First(), r.Field, r.To)
-		return nil
-	})
+		dangling++
+	}
+	if dangling > 0 {
+		return exit.With(exit.Conflict, fmt.Errorf("%s: values of %s without a target in %s: %s", c.Args().First(), r.Field, r.To, display.Thousands(dangling)))
+	}
+	a.say("%s: every value of %s has its target in %s", c.Args().First(), r.Field, r.To)
+	return nil
 }

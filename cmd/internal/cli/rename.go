@@ -74,10 +74,7 @@ func (a *app) collectionRename(c *cli.Context) error {
 		default:
 			_, err = db.RenameCollection(ctx, from, to)
 		}
-		if err == nil {
-			a.say(done, from, to)
-		}
-		return err
+		return a.sayDone(err, done, from, to)
 	})
 }
 
@@ -111,10 +108,7 @@ func (a *app) collectionPurge(c *cli.Context) error {
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		err := db.PurgeCollection(ctx, c.Args().First(), id)
-		if err == nil {
-			a.say("purged %s", c.Args().First())
-		}
-		return err
+		return a.sayDone(err, "purged %s", c.Args().First())
 	})
 }
 

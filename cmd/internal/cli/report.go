@@ -15,7 +15,6 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/compliance"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
-	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
 func (a *app) reportCommand() *cli.Command {
@@ -85,12 +84,7 @@ func (a *app) complianceReport(c *cli.Context) error {
 		if c.String("output") == "json" || !c.IsSet("output") && strings.HasSuffix(strings.TrimSuffix(path, ".gz"), ".json") {
 			write = report.WriteJSON
 		}
-		if path == "" || path == "-" {
-			err = write(a.out)
-		} else {
-			err = transfer.WriteTarget(ctx, path, write)
-		}
-		if err != nil {
+		if err := a.writeOutput(ctx, path, write); err != nil {
 			return err
 		}
 		return reportOutcome(report, a.Err)

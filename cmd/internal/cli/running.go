@@ -31,7 +31,7 @@ Examples:
   idb query list
   idb query list -o json | jq 'select(.micros > 1e6)'`,
 		Flags:  clientFlags(outputFlag("table")),
-		Action: a.runningList,
+		Action: a.onDB(a.runningList),
 	}, {
 		Name: "cancel", ArgsUsage: "ID",
 		Usage: "cancel a running query",
@@ -41,7 +41,7 @@ QueryEnded. The exit code is 4 if the query is not running.
 Examples:
   idb query cancel n1:17`,
 		Flags:  clientFlags(),
-		Action: a.runningCancel,
+		Action: a.onDB(a.runningCancel),
 	}}
 }
 
@@ -59,37 +59,35 @@ type runningView struct {
 	Waiting    bool   `json:"waiting,omitempty"`
 }
 
-func (a *app) runningList(c *cli.Context) error {
+func (a *app) runningList(ctx context.Context, c *cli.Context, db *client.DB) error {
 	format := c.String("output")
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		nodes, err := db.Running(ctx)
-		if err != nil {
+	nodes, err := db.Running(ctx)
+	if err != nil {
+		return err
+	}
+	if format == "table" {
+		if _, err := a.out.WriteString(runningText(nodes)); err != nil {
 			return err
 		}
-		if format == "table" {
-			if _, err := a.out.WriteString(runningText(nodes)); err != nil {
+	}
+	var missing []string
+	for _, n := range nodes {
+		for _, q := range n.Queries {
+			if format != "json" {
+				break
+			}
+			if err := a.line(runningView{q.ID, n.Node, q.Client, q.Collection, q.What, q.Shape, q.Micros, q.Docs, q.Found, q.Waiting}); err != nil {
 				return err
 			}
 		}
-		var missing []string
-		for _, n := range nodes {
-			for _, q := range n.Queries {
-				if format != "json" {
-					break
-				}
-				if err := a.line(runningView{q.ID, n.Node, q.Client, q.Collection, q.What, q.Shape, q.Micros, q.Docs, q.Found, q.Waiting}); err != nil {
-					return err
-				}
-			}
-			if n.Error != "" {
-				missing = append(missing, fmt.Sprintf("%s (%s)", n.Node, n.Error))
-			}
+		if n.Error != "" {
+			missing = append(missing, fmt.Sprintf("%s (%s)", n.Node, n.Error))
 		}
-		if missing != nil {
-			return exit.With(exit.Incomplete, errors.New("these nodes did not respond: "+strings.Join(missing, ", ")))
-		}
-		return nil
-	})
+	}
+	if missing != nil {
+		return exit.With(exit.Incomplete, errors.New("these nodes did not respond: "+strings.Join(missing, ", ")))
+	}
+	return nil
 }
 
 // runningText has two lines for each query: how far it is, and what it is.
@@ -114,19 +112,17 @@ func runningText(nodes []client.NodeRunning) string {
 	return b.String() + what.String()
 }
 
-func (a *app) runningCancel(c *cli.Context) error {
+func (a *app) runningCancel(ctx context.Context, c *cli.Context, db *client.DB) error {
 	id := c.Args().First()
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		q, err := db.CancelQuery(ctx, id)
-		if err != nil {
-			return err
-		}
-		if q == nil {
-			return exit.With(exit.NotFound, fmt.Errorf("query %s is not running (see idb query list)", id))
-		}
-		a.say("canceled %s: %s %s %s, after %s", q.ID, q.What, q.Collection, q.Shape, microsText(q.Micros))
-		return nil
-	})
+	q, err := db.CancelQuery(ctx, id)
+	if err != nil {
+		return err
+	}
+	if q == nil {
+		return exit.With(exit.NotFound, fmt.Errorf("query %s is not running (see idb query list)", id))
+	}
+	a.say("canceled %s: %s %s %s, after %s", q.ID, q.What, q.Collection, q.Shape, microsText(q.Micros))
+	return nil
 }
 
 // ownName is how this process presents itself to servers.

@@ -49,7 +49,6 @@ Examples:
 }
 
 func (a *app) backupScheduleAction(c *cli.Context) error {
-	format := c.String("output")
 	folder := c.Args().First()
 	set := folder != "" || c.Bool("off")
 	switch {
@@ -90,7 +89,7 @@ func (a *app) backupScheduleAction(c *cli.Context) error {
 			now = t.Copies
 		}
 		view := viewOfCopies(now, time.Now())
-		if format == "json" {
+		if c.String("output") == "json" {
 			return a.printJSON(view)
 		}
 		if view == nil {

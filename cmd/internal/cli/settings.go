@@ -136,10 +136,7 @@ func loadNodeSettings(src settingsSource) (nodeSettings, error) {
 	if err != nil {
 		return s, err
 	}
-	file := src.file
-	if file == "" {
-		file = vars["config"]
-	}
+	file := cmp.Or(src.file, vars["config"])
 	fromFile := map[string]fileValue{}
 	if file != "" {
 		if fromFile, err = readSettingsFile(file); err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/router"
 )
 
 func (a *app) shellCommand() *cli.Command {
@@ -225,10 +226,7 @@ func (s *shell) watch(ctx context.Context, words []string) error {
 		if err := s.command(ctx, words[1:]); err != nil && ctx.Err() == nil {
 			return err
 		}
-		select {
-		case <-time.After(every):
-		case <-ctx.Done():
-		}
+		router.Pause(ctx, every)
 	}
 	return nil
 }

@@ -30,10 +30,8 @@ Examples:
 
 Examples:
   idb stream create accounts`,
-				Flags: clientFlags(),
-				Action: func(c *cli.Context) error {
-					return a.withDB(c, func(ctx context.Context, db *client.DB) error { return db.CreateStreams(ctx, c.Args().First()) })
-				},
+				Flags:  clientFlags(),
+				Action: a.withName((*client.DB).CreateStreams),
 			},
 			{
 				Name: "append", ArgsUsage: "COLLECTION STREAM [EVENTS]",

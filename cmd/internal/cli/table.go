@@ -101,6 +101,15 @@ func wrap(text string, width int) (lines []string) {
 	return lines
 }
 
+// commaList joins the texts of some items with commas.
+func commaList[T any](items []T, text func(T) string) string {
+	texts := make([]string, len(items))
+	for i, item := range items {
+		texts[i] = text(item)
+	}
+	return strings.Join(texts, ", ")
+}
+
 // columnBytes is display.Bytes in at most 8 characters.
 func columnBytes(n uint64) string { return decimalOfHundreds.ReplaceAllString(display.Bytes(n), "$1 ") }
 

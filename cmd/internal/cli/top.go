@@ -121,7 +121,6 @@ func topOf(nodes []client.NodeQueries, apart bool, by func(*topView) float64, mo
 }
 
 func (a *app) top(c *cli.Context) error {
-	format := c.String("output")
 	by, ok := topOrders[cmp.Or(c.String("by"), "total")]
 	if !ok {
 		return exit.Usagef("idb query top: --by %s: expected total, calls, mean, max or examined", c.String("by"))
@@ -136,7 +135,7 @@ func (a *app) top(c *cli.Context) error {
 			return err
 		}
 		all := topOf(nodes, c.Bool("per-node"), by, most)
-		if format == "json" {
+		if c.String("output") == "json" {
 			err = jsonLines(a, all)
 		} else {
 			_, err = a.out.WriteString(topText(all))

@@ -41,25 +41,22 @@ Examples:
   idb txn list
   idb txn list -o json | jq '.waits[] | {waiter, holder, document}'`,
 		Flags: clientFlags(outputFlag("table")),
-		Action: func(c *cli.Context) error {
-			format := c.String("output")
-			return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-				list, err := db.Transactions(ctx)
-				if err != nil {
-					return err
-				}
-				v := newTxnListView(list)
-				if format == "json" {
-					err = a.printJSON(v)
-				} else {
-					err = v.writeTable(a.out)
-				}
-				if err != nil {
-					return err
-				}
-				return v.incomplete()
-			})
-		},
+		Action: a.onDB(func(ctx context.Context, c *cli.Context, db *client.DB) error {
+			list, err := db.Transactions(ctx)
+			if err != nil {
+				return err
+			}
+			v := newTxnListView(list)
+			if c.String("output") == "json" {
+				err = a.printJSON(v)
+			} else {
+				err = v.writeTable(a.out)
+			}
+			if err != nil {
+				return err
+			}
+			return v.incomplete()
+		}),
 	}
 }
 
@@ -78,36 +75,33 @@ Examples:
   idb txn show 19a3de1230000-5f0c9a1b2c3d
   idb txn show 19a3de1230000-5f0c9a1b2c3d -o json | jq .state`,
 		Flags: clientFlags(outputFlag("text")),
-		Action: func(c *cli.Context) error {
-			format := c.String("output")
+		Action: a.onDB(func(ctx context.Context, c *cli.Context, db *client.DB) error {
 			id := c.Args().First()
-			return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-				list, err := db.FindTransaction(ctx, id)
-				if err != nil {
-					return err
+			list, err := db.FindTransaction(ctx, id)
+			if err != nil {
+				return err
+			}
+			v := newTxnListView(list)
+			if len(list.Txns) == 0 {
+				if err := v.incomplete(); err != nil {
+					return exit.With(exit.Unavailable, fmt.Errorf("transaction %s was not found, but %w", id, err))
 				}
-				v := newTxnListView(list)
-				if len(list.Txns) == 0 {
-					if err := v.incomplete(); err != nil {
-						return exit.With(exit.Unavailable, fmt.Errorf("transaction %s was not found, but %w", id, err))
-					}
-					return exit.With(exit.NotFound, fmt.Errorf("transaction %s was not found: it never started, left no record, or its record has expired", id))
-				}
-				if format == "json" {
-					err = a.printJSON(struct {
-						*txnView
-						Waits   []waitView    `json:"waits"`
-						Missing []missingView `json:"missing"`
-					}{&v.Transactions[0], v.Waits, v.Missing})
-				} else {
-					err = v.writeOne(a.out)
-				}
-				if err != nil {
-					return err
-				}
-				return v.incomplete()
-			})
-		},
+				return exit.With(exit.NotFound, fmt.Errorf("transaction %s was not found: it never started, left no record, or its record has expired", id))
+			}
+			if c.String("output") == "json" {
+				err = a.printJSON(struct {
+					*txnView
+					Waits   []waitView    `json:"waits"`
+					Missing []missingView `json:"missing"`
+				}{&v.Transactions[0], v.Waits, v.Missing})
+			} else {
+				err = v.writeOne(a.out)
+			}
+			if err != nil {
+				return err
+			}
+			return v.incomplete()
+		}),
 	}
 }
 
@@ -128,28 +122,21 @@ Examples:
   idb txn list
   idb txn abort 19a3de1230000-5f0c9a1b2c3d`,
 		Flags: clientFlags(outputFlag("text")),
-		Action: func(c *cli.Context) error {
-			format := c.String("output")
-			return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-				reply, err := db.AbortTransaction(ctx, c.Args().First())
-				if err != nil {
-					return err
-				}
-				v := newAbortView(reply)
-				if reply.State == api.TxnUnknown {
-					return exit.With(exit.NotFound, errors.New(v.sentence()))
-				}
-				if format == "json" {
-					err = a.printJSON(v)
-				} else {
-					_, err = fmt.Fprintln(a.out, v.sentence())
-				}
-				if err == nil && reply.State == api.TxnCommitted {
-					err = &exit.Said{Code: exit.Conflict}
-				}
+		Action: a.onDB(func(ctx context.Context, c *cli.Context, db *client.DB) error {
+			reply, err := db.AbortTransaction(ctx, c.Args().First())
+			if err != nil {
 				return err
-			})
-		},
+			}
+			v := newAbortView(reply)
+			if reply.State == api.TxnUnknown {
+				return exit.With(exit.NotFound, errors.New(v.sentence()))
+			}
+			err = a.printResult(c, v, v.sentence()+"\n")
+			if err == nil && reply.State == api.TxnCommitted {
+				err = &exit.Said{Code: exit.Conflict}
+			}
+			return err
+		}),
 	}
 }
 
@@ -294,11 +281,8 @@ func (v *txnListView) incomplete() error {
 	if len(v.Missing) == 0 {
 		return nil
 	}
-	names := make([]string, len(v.Missing))
-	for i := range names {
-		names[i] = v.Missing[i].Group
-	}
-	return exit.With(exit.Incomplete, fmt.Errorf("%s did not respond, so the list is incomplete", strings.Join(names, ", ")))
+	groups := commaList(v.Missing, func(m missingView) string { return m.Group })
+	return exit.With(exit.Incomplete, fmt.Errorf("%s did not respond, so the list is incomplete", groups))
 }
 
 // span is a duration in milliseconds, for eyes.

@@ -29,10 +29,9 @@ const maxTxPipelineBytes = 256 << 20
 
 // withTx runs f on the command's collection in the open transaction, within the command's timeout.
 func (a *app) withTx(c *cli.Context, f func(context.Context, *client.TxCollection) error) error {
-	for _, name := range []string{"addr", "at", "snapshot", "stale", "cursor", "job"} {
-		if c.IsSet(name) {
-			return exit.Usagef("%s: --%s cannot be used in a transaction", c.Command.HelpName, name)
-		}
+	err := rejectFlags(c, "--%s cannot be used in a transaction", "addr", "at", "snapshot", "stale", "cursor", "job")
+	if err != nil {
+		return err
 	}
 	limit, err := a.timeout(c, defaultTimeout)
 	if err != nil {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -114,8 +115,7 @@ func readScript(r io.Reader) (string, error) {
 
 // txnRun runs a script.
 func (a *app) txnRun(c *cli.Context) error {
-	format := c.String("output")
-	at, past, err := readTime(c, time.Now())
+	at, past, err := readTimeOf(c, "at", time.Now())
 	if err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func (a *app) txnRun(c *cli.Context) error {
 		if err != nil {
 			return placed(err, ops)
 		}
-		if err = a.writeScript(format, run, attempts, id); err != nil && run.tx.Result().Timestamp != 0 {
+		if err = a.writeScript(c.String("output"), run, attempts, id); err != nil && run.tx.Result().Timestamp != 0 {
 			err = fmt.Errorf("the transaction committed, but its output could not be written: %w", exit.Bare(err))
 		}
 		return err
@@ -238,10 +238,7 @@ func (r *scriptRun) lock(ctx context.Context, ops []scriptOp) error {
 		}
 	}
 	slices.SortFunc(all, func(a, b target) int {
-		if c := strings.Compare(a.collection, b.collection); c != 0 {
-			return c
-		}
-		return strings.Compare(a.id, b.id)
+		return cmp.Or(strings.Compare(a.collection, b.collection), strings.Compare(a.id, b.id))
 	})
 	for _, t := range all {
 		_, err := r.tx.Collection(t.collection).GetForUpdate(ctx, t.id)
@@ -265,6 +262,15 @@ func (r *scriptRun) do(ctx context.Context, op *scriptOp) error {
 		}
 		res.Documents = append(res.Documents, d)
 		return nil
+	}
+	var opts []client.WriteOption // the parser has checked that the operation supports its condition
+	switch op.cond {
+	case "if-version":
+		opts = append(opts, client.IfVersion(op.version))
+	case "if-absent":
+		opts = append(opts, client.IfAbsent())
+	case "if-present":
+		opts = append(opts, client.IfPresent())
 	}
 	var err error
 	switch op.verb {
@@ -302,23 +308,10 @@ func (r *scriptRun) do(ctx context.Context, op *scriptOp) error {
 	case "require":
 		err = op.hold(ctx, c)
 	case "put":
-		var opts []client.WriteOption
-		switch op.cond {
-		case "if-version":
-			opts = append(opts, client.IfVersion(op.version))
-		case "if-absent":
-			opts = append(opts, client.IfAbsent())
-		case "if-present":
-			opts = append(opts, client.IfPresent())
-		}
 		err = c.Put(op.ids[0], op.raw, opts...)
 	case "insert":
 		err = c.Insert(op.ids[0], op.raw)
 	case "update", "upsert", "delete":
-		var opts []client.WriteOption
-		if op.cond == "if-version" {
-			opts = append(opts, client.IfVersion(op.version))
-		}
 		for _, id := range op.ids {
 			switch op.verb {
 			case "update":
@@ -381,22 +374,12 @@ func (op *scriptOp) hold(ctx context.Context, c *client.TxCollection) error {
 	if !doc.SameClass(v, op.value) && op.test != "!=" {
 		return not("%s is %s, but %s is required", op.path, v.Kind().Phrase(), op.demand())
 	}
-	order, holds := doc.Compare(v, op.value), false
-	switch op.test {
-	case "=", "==":
-		holds = order == 0
-	case "!=":
-		holds = order != 0
-	case "<":
-		holds = order < 0
-	case "<=":
-		holds = order <= 0
-	case ">":
-		holds = order > 0
-	case ">=":
-		holds = order >= 0
+	order := doc.Compare(v, op.value)
+	holds := map[string]bool{
+		"=": order == 0, "==": order == 0, "!=": order != 0,
+		"<": order < 0, "<=": order <= 0, ">": order > 0, ">=": order >= 0,
 	}
-	if !holds {
+	if !holds[op.test] {
 		return not("%s is %s, but %s is required", op.path, firstLine(v.String()), op.demand())
 	}
 	return nil

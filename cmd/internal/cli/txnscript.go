@@ -262,9 +262,7 @@ var errOpenQuote = errors.New("unterminated quote")
 
 func firstLine(s string) string {
 	const most = 60
-	if i := strings.IndexByte(s, '\n'); i >= 0 {
-		s = s[:i]
-	}
+	s, _, _ = strings.Cut(s, "\n")
 	if len(s) > most {
 		s = strings.ToValidUTF8(s[:most], "") + "…"
 	}
@@ -318,10 +316,7 @@ func (op *scriptOp) parse(words []scriptWord) error {
 	var err error
 	switch op.verb {
 	case "get", "get-for-update", "delete":
-		if err = needID(); err != nil {
-			return err
-		}
-		for len(left) > 0 && !left[0].json && (op.verb != "delete" || !left[0].is("if-version")) {
+		for len(op.ids) == 0 || len(left) > 0 && !left[0].json && (op.verb != "delete" || !left[0].is("if-version")) {
 			if err = needID(); err != nil {
 				return err
 			}

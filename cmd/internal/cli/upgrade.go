@@ -60,7 +60,6 @@ type clusterUpgrade struct {
 }
 
 func (a *app) upgradeCheck(c *cli.Context) error {
-	format := c.String("output")
 	v := upgradeView{Version: node.Version, Directories: []*node.Upgrade{}, Refused: []string{}, NotNow: []string{}}
 	for _, dir := range c.Args().Slice() {
 		u, err := node.CheckUpgrade(c.Context, dir, a.masterKey(c))
@@ -89,12 +88,7 @@ func (a *app) upgradeCheck(c *cli.Context) error {
 			return fmt.Errorf("%w (--offline skips the cluster check)", err)
 		}
 	}
-	var err error
-	if format == "json" {
-		err = a.printJSON(v)
-	} else {
-		_, err = a.out.WriteString(v.text(c.Args().Slice()))
-	}
+	err := a.printResult(c, v, v.text(c.Args().Slice()))
 	switch {
 	case err != nil:
 		return err

@@ -81,7 +81,7 @@ Examples:
 Examples:
   idb user drop reports`,
 					Flags:  clientFlags(),
-					Action: a.userDrop,
+					Action: a.withName((*client.DB).DropUser),
 				},
 			},
 		},
@@ -151,7 +151,7 @@ Examples:
 Examples:
   idb role drop reports`,
 					Flags:  clientFlags(),
-					Action: a.roleDrop,
+					Action: a.withName((*client.DB).DropRole),
 				},
 			},
 		},
@@ -173,10 +173,7 @@ func (a *app) userCreate(c *cli.Context) error {
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		err := db.CreateUser(ctx, c.Args().First(), password, c.StringSlice("role")...)
-		if err == nil {
-			a.say("created user %s; all clients must authenticate", c.Args().First())
-		}
-		return err
+		return a.sayDone(err, "created user %s; all clients must authenticate", c.Args().First())
 	})
 }
 
@@ -192,10 +189,6 @@ func (a *app) userPassword(c *cli.Context) error {
 
 func (a *app) userRoles(ctx context.Context, c *cli.Context, db *client.DB) error {
 	return db.SetRoles(ctx, c.Args().First(), c.Args().Tail()...)
-}
-
-func (a *app) userDrop(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error { return db.DropUser(ctx, c.Args().First()) })
 }
 
 func (a *app) userList(c *cli.Context) error {
@@ -237,10 +230,6 @@ func (a *app) changeRole(c *cli.Context, change func(db *client.DB, ctx context.
 func (a *app) roleGrant(c *cli.Context) error { return a.changeRole(c, (*client.DB).Grant) }
 
 func (a *app) roleRevoke(c *cli.Context) error { return a.changeRole(c, (*client.DB).Revoke) }
-
-func (a *app) roleDrop(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error { return db.DropRole(ctx, c.Args().First()) })
-}
 
 func (a *app) roleList(c *cli.Context) error {
 	return a.listAccess(c, []string{"ROLE", "PERMISSIONS", "ON", "PREFIX"}, func(_ []client.User, roles []client.Role) (rows [][]string, lines []any) {

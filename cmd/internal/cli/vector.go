@@ -53,7 +53,7 @@ func vectorSearchFlags() []cli.Flag {
 // vectorQuery reads the flags of a vector search. It returns nil without --vector.
 func vectorQuery(c *cli.Context, hybrid bool) (*client.VectorQuery, error) {
 	if !c.IsSet("vector") {
-		return nil, rejectFlags(c, "needs --vector", "vector-index", "vector-path", "exact", "candidates")
+		return nil, rejectFlags(c, "--%s needs --vector", "vector-index", "vector-path", "exact", "candidates")
 	}
 	q := &client.VectorQuery{Index: c.String("vector-index"), Path: c.String("vector-path"), Exact: c.Bool("exact"), Candidates: int(min(c.Uint("candidates"), 1<<31-1))}
 	var numbers []*float32 // null is no number
@@ -67,19 +67,11 @@ func vectorQuery(c *cli.Context, hybrid bool) (*client.VectorQuery, error) {
 		return nil, exit.Refusedf("--vector is not a JSON array of 32-bit numbers (example: '[0.1,0.5,-0.2]')")
 	}
 	if hybrid {
-		return q, rejectFlags(c, "cannot be used in a hybrid search", "prefix", "snapshot", "stale", "cost", "max-cost")
+		return q, rejectFlags(c, "--%s cannot be used in a hybrid search",
+			"prefix", "snapshot", "stale", "cost", "max-cost")
 	}
 	q.Index = cmp.Or(q.Index, c.String("index"))
-	return q, rejectFlags(c, "needs a query of words", "path", "fuzzy", "highlight")
-}
-
-func rejectFlags(c *cli.Context, why string, names ...string) error {
-	for _, name := range names {
-		if c.IsSet(name) {
-			return exit.Usagef("%s: --%s %s", c.Command.HelpName, name, why)
-		}
-	}
-	return nil
+	return q, rejectFlags(c, "--%s needs a query of words", "path", "fuzzy", "highlight")
 }
 
 // hybridSearch prints the fusion of a vector search and the text search of some stages.

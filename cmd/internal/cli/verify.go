@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -170,10 +171,9 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 		return f, err
 	}
 	if c.IsSet("linked") {
-		for _, other := range []string{"local", "workload", "protocol", "clean"} {
-			if c.IsSet(other) {
-				return usage("--linked cannot be combined with --%s", other)
-			}
+		err := rejectFlags(c, "--linked cannot be combined with --%s", "local", "workload", "protocol", "clean")
+		if err != nil {
+			return f, err
 		}
 		f.Workloads = []string{workload.LinkedName}
 	}
@@ -406,18 +406,12 @@ func writeVerdict(w io.Writer, out *report.Report, html string) error {
 
 // faultsText counts faults by name.
 func faultsText(faults []report.Fault) string {
-	var names []string
 	counts := map[string]int{}
 	for _, f := range faults {
-		if counts[f.Name]++; counts[f.Name] == 1 {
-			names = append(names, f.Name)
-		}
+		counts[f.Name]++
 	}
-	slices.Sort(names)
-	for i, n := range names {
-		names[i] = fmt.Sprintf("%d %s", counts[n], n)
-	}
-	return strings.Join(names, ", ")
+	names := slices.Sorted(maps.Keys(counts))
+	return commaList(names, func(name string) string { return fmt.Sprintf("%d %s", counts[name], name) })
 }
 
 // mentionLeftovers says what earlier runs have left.
@@ -441,12 +435,11 @@ func (a *app) removeLeftovers(ctx context.Context, db *client.DB, left []verify.
 		a.say("removing %s", l.Name)
 	}
 	err := verify.Remove(ctx, db, names)
-	if err != nil {
-		var e *client.Error
-		if !errors.As(err, &e) {
-			return err
-		}
+	if errors.As(err, new(*client.Error)) {
 		return fmt.Errorf("not everything was removed: %w", err)
+	}
+	if err != nil {
+		return err
 	}
 	a.say("%s removed", display.Plural(len(names), "collection"))
 	if kept > 0 {

@@ -36,17 +36,11 @@ const (
 // local reads the flags of a throw-away cluster.
 func (f *verifyFlags) local(c *cli.Context) error {
 	if !c.Bool("local") {
-		for _, name := range []string{"nodes", "faults", "maintenance"} {
-			if c.IsSet(name) {
-				return exit.Usagef("idb verify: --%s requires --local", name)
-			}
-		}
-		return nil
+		return rejectFlags(c, "--%s requires --local", "nodes", "faults", "maintenance")
 	}
-	for _, name := range []string{"addr", "clean"} {
-		if c.IsSet(name) {
-			return exit.Usagef("idb verify: --%s cannot be combined with --local, which starts its own cluster", name)
-		}
+	err := rejectFlags(c, "--%s cannot be combined with --local, which starts its own cluster", "addr", "clean")
+	if err != nil {
+		return err
 	}
 	if f.nodes = localNodes; c.IsSet("nodes") {
 		f.nodes = c.Int("nodes")

@@ -50,7 +50,7 @@ Examples:
 Examples:
   idb view list -o json`,
 				Flags:  clientFlags(outputFlag("table")),
-				Action: a.viewList,
+				Action: a.onDB(a.viewList),
 			},
 			a.viewStatusCommand(),
 			a.viewRebuildCommand(),
@@ -61,10 +61,8 @@ Examples:
 
 Examples:
   idb view drop open`,
-				Flags: clientFlags(),
-				Action: func(c *cli.Context) error {
-					return a.withDB(c, func(ctx context.Context, db *client.DB) error { return db.DropView(ctx, c.Args().First()) })
-				},
+				Flags:  clientFlags(),
+				Action: a.withName((*client.DB).DropView),
 			},
 		},
 	}
@@ -87,7 +85,7 @@ func (a *app) viewCreate(c *cli.Context) error {
 	})
 }
 
-func (a *app) viewList(c *cli.Context) error {
+func (a *app) viewList(ctx context.Context, c *cli.Context, db *client.DB) error {
 	type line struct {
 		Name         string          `json:"name"`
 		On           string          `json:"on,omitempty"`
@@ -95,29 +93,27 @@ func (a *app) viewList(c *cli.Context) error {
 		Collation    json.RawMessage `json:"collation,omitempty"`
 		Materialized bool            `json:"materialized,omitempty"`
 	}
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		views, err := db.Views(ctx)
-		if err != nil {
-			return err
+	views, err := db.Views(ctx)
+	if err != nil {
+		return err
+	}
+	ordinary := len(views)
+	stored, err := db.MaterializedViews(ctx, "")
+	if err != nil && !exit.HasCode(err, api.CodeUnsupported) { // an older server has none
+		return err
+	}
+	for _, v := range stored {
+		views = append(views, client.ViewOf(v.View))
+	}
+	var lines []line
+	t := table{head: []string{"NAME", "SOURCE", "PIPELINE", "COLLATION"}}
+	for i, v := range views {
+		l := line{v.Name, v.On, display.JSON(v.Pipeline), display.JSON(v.Collation), i >= ordinary}
+		name := l.Name
+		if l.Materialized {
+			name += " (materialized)"
 		}
-		ordinary := len(views)
-		stored, err := db.MaterializedViews(ctx, "")
-		if err != nil && !exit.HasCode(err, api.CodeUnsupported) { // an older server has none
-			return err
-		}
-		for _, v := range stored {
-			views = append(views, client.ViewOf(v.View))
-		}
-		var lines []line
-		t := table{head: []string{"NAME", "SOURCE", "PIPELINE", "COLLATION"}}
-		for i, v := range views {
-			l := line{v.Name, v.On, display.JSON(v.Pipeline), display.JSON(v.Collation), i >= ordinary}
-			name := l.Name
-			if l.Materialized {
-				name += " (materialized)"
-			}
-			lines, t.rows = append(lines, l), append(t.rows, []string{name, orDash(l.On), orDash(string(l.Pipeline)), orDash(string(l.Collation))})
-		}
-		return printList(a, c, lines, t)
-	})
+		lines, t.rows = append(lines, l), append(t.rows, []string{name, orDash(l.On), orDash(string(l.Pipeline)), orDash(string(l.Collation))})
+	}
+	return printList(a, c, lines, t)
 }

@@ -24,19 +24,11 @@ func whereFlags() []cli.Flag {
 // byWhere says that a write is by a filter, and that only its flags are used.
 func byWhere(c *cli.Context, others ...string) (bool, error) {
 	if !c.IsSet("where") {
-		for _, name := range []string{"limit", "prefix", "collation", "cost", "in-parts", "after"} {
-			if c.IsSet(name) {
-				return false, exit.Usagef("%s: --%s requires --where", c.Command.HelpName, name)
-			}
-		}
-		return false, nil
+		return false, rejectFlags(c, "--%s requires --where",
+			"limit", "prefix", "collation", "cost", "in-parts", "after")
 	}
-	for _, name := range others {
-		if c.IsSet(name) {
-			return false, exit.Usagef("%s: --%s cannot be combined with --where", c.Command.HelpName, name)
-		}
-	}
-	return true, nil
+	err := rejectFlags(c, "--%s cannot be combined with --where", others...)
+	return err == nil, err
 }
 
 // whereOptions reads the filter and the options of a write by it.
