@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/router"
 )
 
 // exportRetryLimit is how long an export asks for the same again. It may have run for hours, and servers under
@@ -99,9 +100,7 @@ func (e *exportRun) ask(ctx context.Context, fn func() error) error {
 		case time.Since(silent) > exportRetryLimit:
 			return err
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if !router.Pause(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/exit"
@@ -85,8 +87,7 @@ type importRun struct {
 	flow flow
 
 	mu    sync.Mutex
-	shown int   // refused lines on the screen
-	err   error // the first error that ends the run
+	shown int // refused lines on the screen
 }
 
 // Conflict is what becomes of a document whose ID is taken by other content.
@@ -105,38 +106,27 @@ var errStopped = errors.New("stopped at the first rejected line (--stop-on-error
 
 // run reads all of r with some workers. It answers an error that ended it
 // early; refused lines are counted, not answered.
-func (m *importRun) run(ctx context.Context, r blockSource, workers int) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	fail := func(err error) {
-		m.mu.Lock()
-		if m.err == nil {
-			m.err = err
-		}
-		m.mu.Unlock()
-		cancel()
-	}
+func (m *importRun) run(caller context.Context, r blockSource, workers int) error {
+	all, ctx := errgroup.WithContext(caller)
 	blocks := make(chan block, workers)
-	var wg sync.WaitGroup
-	work := func() {
+	work := func() error {
 		w := importWorker{importRun: m}
 		for b := range blocks {
 			if ctx.Err() != nil {
-				continue // drain
+				break
 			}
 			if err := w.block(ctx, b); err != nil {
-				fail(err)
+				return err
 			}
 		}
-		if ctx.Err() == nil {
-			if err := w.flush(ctx); err != nil {
-				fail(err)
-			}
+		if ctx.Err() != nil {
+			return nil
 		}
+		return w.flush(ctx)
 	}
-	wg.Go(work)
+
 	var last block
-	var cut error
+	var cut, notStarted error
 	for ctx.Err() == nil {
 		b, err := r.next()
 		if err == io.EOF {
@@ -147,15 +137,15 @@ func (m *importRun) run(ctx context.Context, r blockSource, workers int) error {
 			break
 		}
 		if last.line == 0 {
-			if err := m.start(ctx, b); err != nil {
-				fail(err)
+			notStarted = m.start(ctx, b)
+			if notStarted != nil {
 				break
 			}
 			if m.keepsOrder(ctx) { // start has created the collection
 				workers = 1
 			}
-			for ; workers > 1; workers-- {
-				wg.Go(work)
+			for range max(workers, 1) {
+				all.Go(work)
 			}
 		}
 		last = b
@@ -165,16 +155,8 @@ func (m *importRun) run(ctx context.Context, r blockSource, workers int) error {
 		}
 	}
 	close(blocks)
-	wg.Wait()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.err != nil {
-		return m.err
-	}
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	return cut
+	err := all.Wait()
+	return cmp.Or(notStarted, err, caller.Err(), cut)
 }
 
 // cutError is a file that cannot be read to its end.
@@ -241,9 +223,7 @@ func (m *importRun) identify(ctx context.Context, b block) error {
 		return nil
 	})
 	if len(items) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, m.timeout)
-		defer cancel()
-		stored, err := m.store.read(ctx, items)
+		stored, err := m.read(ctx, items)
 		if err != nil && !exit.HasCode(err, api.CodeCollectionNotFound) {
 			return err
 		}
@@ -480,10 +460,10 @@ func (w *importWorker) compare(ctx context.Context, items []importItem) (absent,
 }
 
 // read asks for what is stored, within the run's timeout.
-func (w *importWorker) read(ctx context.Context, items []importItem) ([]doc.Raw, error) {
-	ctx, cancel := context.WithTimeout(ctx, w.timeout)
+func (m *importRun) read(ctx context.Context, items []importItem) ([]doc.Raw, error) {
+	ctx, cancel := context.WithTimeout(ctx, m.timeout)
 	defer cancel()
-	return w.store.read(ctx, items)
+	return m.store.read(ctx, items)
 }
 
 // settleDiffering deals with documents whose ID is taken by other content.

@@ -47,16 +47,32 @@ func (s *clientStore) insertEach(ctx context.Context, items []importItem) ([]err
 	return bulkErrors(b.Do(ctx))
 }
 
+// put writes the items that have a body, and deletes the documents of the others.
 func (s *clientStore) put(ctx context.Context, items []importItem) ([]error, error) {
-	return s.inOrder(ctx, items, func(c *client.TxCollection, it importItem) error { return c.Put(it.id, it.whole(), s.options()...) }, s.putEach)
+	return s.inOrder(ctx, items, func(c *client.TxCollection, it importItem) error {
+		if it.body == nil {
+			return c.Delete(it.id)
+		}
+		return c.Put(it.id, it.whole(), s.options()...)
+	}, s.putEach)
 }
 
 func (s *clientStore) putEach(ctx context.Context, items []importItem) ([]error, error) {
 	b := s.db.Bulk()
 	for _, it := range items {
-		b.Put(s.coll, it.id, it.whole(), s.options()...)
+		if it.body == nil {
+			b.Delete(s.coll, it.id)
+		} else {
+			b.Put(s.coll, it.id, it.whole(), s.options()...)
+		}
 	}
-	return bulkErrors(b.Do(ctx))
+	results, err := bulkErrors(b.Do(ctx))
+	for i := range results {
+		if items[i].body == nil && exit.HasCode(results[i], api.CodeNotFound) {
+			results[i] = nil
+		}
+	}
+	return results, err
 }
 
 // maxMetaBytes is how much of a document its ID, version and times are.

@@ -75,7 +75,7 @@ func TestLiveCopyReadsBehindItsTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	found := 0
-	err = from.find(t.Context(), orders, []liveKey{key}, true, func(driver.Raw) error { found++; return nil })
+	err = from.find(t.Context(), orders, []liveKey{key}, true, func(driver.Raw) { found++ })
 	if err != nil || found != 1 {
 		t.Fatalf("%d documents, %v", found, err)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -12,7 +13,6 @@ import (
 	driver "go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
@@ -290,11 +290,7 @@ func (m *liveCopy) dropped(ctx context.Context, p *livePart) error {
 		return err
 	}
 	delete(m.parts, p.name)
-	for key, c := range m.late {
-		if c.part == p {
-			delete(m.late, key)
-		}
-	}
+	maps.DeleteFunc(m.late, func(_ string, c lateChange) bool { return c.part == p })
 	if err := m.forgetRejections(ctx, p); err != nil {
 		return err
 	}
@@ -387,10 +383,9 @@ func (m *liveCopy) resolve(ctx context.Context, p *livePart, changes []liveChang
 		return items, nil
 	}
 	found := map[string][]driver.Raw{}
-	err = m.from.find(ctx, p.liveCollection, keys, false, func(d driver.Raw) error {
+	err = m.from.find(ctx, p.liveCollection, keys, false, func(d driver.Raw) {
 		id, _ := keyOfDocument(d).id()
 		found[id] = append(found[id], d)
-		return nil
 	})
 	if err != nil {
 		return nil, err
@@ -425,7 +420,7 @@ func (m *liveCopy) applyItems(ctx context.Context, p *livePart, items []importIt
 		for size := len(items[0].body); n < min(len(items), importBatchDocs) && size < importBatchBytes; n++ {
 			size += len(items[n].body)
 		}
-		results, err := p.run.write(ctx, items[:n], p.store.apply)
+		results, err := p.run.write(ctx, items[:n], p.store.put)
 		if err != nil {
 			return err
 		}
@@ -480,7 +475,7 @@ func (m *liveCopy) overcome(ctx context.Context, reached func(driver.Timestamp) 
 			for i := range chunk {
 				deletes[i].id = chunk[i].id
 			}
-			if _, err := p.run.write(ctx, deletes, p.store.apply); err != nil {
+			if _, err := p.run.write(ctx, deletes, p.store.put); err != nil {
 				return err
 			}
 		}
@@ -501,32 +496,4 @@ func (m *liveCopy) overcome(ctx context.Context, reached func(driver.Timestamp) 
 		}
 	}
 	return m.setLate(ctx, late)
-}
-
-// apply puts the items that have a body, and deletes the documents of the others.
-func (s *clientStore) apply(ctx context.Context, items []importItem) ([]error, error) {
-	return s.inOrder(ctx, items, func(c *client.TxCollection, it importItem) error {
-		if it.body == nil {
-			return c.Delete(it.id)
-		}
-		return c.Put(it.id, it.whole(), s.options()...)
-	}, s.applyEach)
-}
-
-func (s *clientStore) applyEach(ctx context.Context, items []importItem) ([]error, error) {
-	b := s.db.Bulk()
-	for _, it := range items {
-		if it.body == nil {
-			b.Delete(s.coll, it.id)
-		} else {
-			b.Put(s.coll, it.id, it.whole(), s.options()...)
-		}
-	}
-	results, err := bulkErrors(b.Do(ctx))
-	for i := range results {
-		if items[i].body == nil && exit.HasCode(results[i], api.CodeNotFound) {
-			results[i] = nil
-		}
-	}
-	return results, err
 }

@@ -129,10 +129,9 @@ func (m *liveCopy) onlyInTarget(ctx context.Context, p *livePart, visit func(ids
 	var keys []liveKey
 	extra := map[string]bool{}
 	flush := func() error {
-		err := m.from.find(ctx, p.liveCollection, keys, true, func(d driver.Raw) error {
+		err := m.from.find(ctx, p.liveCollection, keys, true, func(d driver.Raw) {
 			id, _ := keyOfDocument(d).id()
 			delete(extra, id)
-			return nil
 		})
 		if err == nil && len(extra) > 0 {
 			err = visit(slices.Collect(maps.Keys(extra)))

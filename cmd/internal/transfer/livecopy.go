@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -25,6 +26,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/validator"
+	"github.com/impossibledb/idb/router"
 	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
@@ -229,20 +231,14 @@ func (m *liveCopy) again(ctx context.Context, err error, failing *time.Time) err
 	} else if time.Since(*failing) > m.timeout {
 		return err
 	}
-	select {
-	case <-ctx.Done():
+	if !router.Pause(ctx, time.Second) {
 		return ctx.Err()
-	case <-time.After(time.Second):
-		return nil
 	}
+	return nil
 }
 
-func (m *liveCopy) sorted() (parts []*livePart) {
-	for _, p := range m.parts {
-		parts = append(parts, p)
-	}
-	slices.SortFunc(parts, func(a, b *livePart) int { return strings.Compare(a.name, b.name) })
-	return parts
+func (m *liveCopy) sorted() []*livePart {
+	return slices.SortedFunc(maps.Values(m.parts), func(a, b *livePart) int { return strings.Compare(a.name, b.name) })
 }
 
 // resume finds out what a copy before has done, and what there is to copy.
@@ -337,10 +333,8 @@ func (m *liveCopy) plan(ctx context.Context, known map[string]liveState) error {
 		}
 	}
 	for _, name := range m.names {
-		if !slices.Contains(there, name) && !slices.Contains(m.mark.Views, name) {
-			if _, was := known[name]; !was {
-				return exit.With(exit.NotFound, fmt.Errorf("the source %s has no collection %s (write it as DATABASE.COLLECTION)", m.from.hosts, name))
-			}
+		if _, was := known[name]; !was && !slices.Contains(there, name) && !slices.Contains(m.mark.Views, name) {
+			return exit.With(exit.NotFound, fmt.Errorf("the source %s has no collection %s (write it as DATABASE.COLLECTION)", m.from.hosts, name))
 		}
 	}
 	for name, state := range known { // a change to come says that it was dropped

@@ -148,19 +148,15 @@ func (s *liveSource) close() {
 // explain gives the driver's errors a cure.
 func (s *liveSource) explain(err error) error {
 	const denied, unauthenticated, historyLost, tooOldOplog = 13, 18, 286, 280
-	var refused mongo.CommandError
-	if errors.As(err, &refused) && refused.Code == unauthenticated || err != nil && strings.Contains(err.Error(), "(AuthenticationFailed)") {
+	refused, _ := errors.AsType[mongo.CommandError](err)
+	if refused.Code == unauthenticated || err != nil && strings.Contains(err.Error(), "(AuthenticationFailed)") {
 		return exit.Refusedf("authentication at the source %s failed (check the user name and the password; authSource=admin may be missing)", s.hosts)
 	}
-	if errors.As(err, &refused) {
-		switch refused.Code {
-		case denied:
-			return exit.Refusedf("permission denied at the source %s: %s (the role readAnyDatabase is sufficient, or read for one database)", s.hosts, refused.Message)
-		case historyLost, tooOldOplog:
-			return exit.With(exit.Conflict, fmt.Errorf("the oplog of the source %s no longer has the changes since the last run: %s (start over with --replace, and enlarge the oplog if this happens again)", s.hosts, refused.Message))
-		}
-	}
 	switch {
+	case refused.Code == denied:
+		return exit.Refusedf("permission denied at the source %s: %s (the role readAnyDatabase is sufficient, or read for one database)", s.hosts, refused.Message)
+	case refused.Code == historyLost, refused.Code == tooOldOplog:
+		return exit.With(exit.Conflict, fmt.Errorf("the oplog of the source %s no longer has the changes since the last run: %s (start over with --replace, and enlarge the oplog if this happens again)", s.hosts, refused.Message))
 	case err == nil, errors.Is(err, context.Canceled), errors.As(err, new(*exit.Error)):
 		return err
 	case mongo.IsTimeout(err), mongo.IsNetworkError(err), strings.Contains(err.Error(), "server selection"):
@@ -287,7 +283,7 @@ func (s *liveSource) documents(ctx context.Context, c liveCollection, after driv
 }
 
 // find calls visit with the current documents that have one of the keys. With keysOnly it returns only their _id.
-func (s *liveSource) find(ctx context.Context, c liveCollection, keys []liveKey, keysOnly bool, visit func(driver.Raw) error) error {
+func (s *liveSource) find(ctx context.Context, c liveCollection, keys []liveKey, keysOnly bool, visit func(driver.Raw)) error {
 	if _, err := s.now(ctx); err != nil {
 		return err
 	}
@@ -305,9 +301,7 @@ func (s *liveSource) find(ctx context.Context, c liveCollection, keys []liveKey,
 	}
 	defer cur.Close(ctx)
 	for cur.Next(ctx) {
-		if err := visit(slices.Clone(cur.Current)); err != nil {
-			return err
-		}
+		visit(slices.Clone(cur.Current))
 	}
 	return s.explain(cur.Err())
 }

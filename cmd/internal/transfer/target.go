@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/router"
 )
 
 // WriteTarget gives path what write writes, packed if path ends in .gz. Links
@@ -123,8 +124,6 @@ func writeStream(ctx context.Context, path string, info fs.FileInfo, write func(
 	if info.Mode()&fs.ModeSocket != 0 {
 		return exit.Refusedf("%s is a socket: name a file or a pipe", path)
 	}
-	tick := time.NewTicker(pipeTick)
-	defer tick.Stop()
 	var f *os.File
 	for {
 		// Without O_NONBLOCK the open of a pipe would wait for its reader, and
@@ -137,10 +136,8 @@ func writeStream(ctx context.Context, path string, info fs.FileInfo, write func(
 		if info.Mode()&fs.ModeNamedPipe == 0 || !errors.Is(err, syscall.ENXIO) {
 			return exit.Refusedf("%s cannot be written: %w", path, exit.Bare(err))
 		}
-		select {
-		case <-ctx.Done():
+		if !router.Pause(ctx, pipeTick) {
 			return ctx.Err()
-		case <-tick.C:
 		}
 	}
 	unblock := context.AfterFunc(ctx, func() { _ = f.SetWriteDeadline(time.Unix(1, 0)) })

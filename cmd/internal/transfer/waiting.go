@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/router"
 )
 
 const (
@@ -65,10 +66,8 @@ func (m *importRun) write(ctx context.Context, items []importItem, do func(conte
 			return results, nil
 		}
 		items, places = again, left
-		select {
-		case <-ctx.Done():
+		if !router.Pause(ctx, pause) {
 			return nil, ctx.Err()
-		case <-time.After(pause):
 		}
 		pause = min(2*pause, maxFullWait)
 	}
