@@ -97,13 +97,9 @@ func (r *Reader) spool(input io.Reader) (*io.SectionReader, error) {
 type parquetRows struct {
 	r     *parquet.Reader
 	count int
-	ended error
 }
 
 func (p *parquetRows) next() (Record, error) {
-	if p.ended != nil {
-		return Record{}, p.ended
-	}
 	p.count++
 	d, err := p.r.Next()
 	if errors.As(err, new(parquet.ValueError)) {
@@ -113,6 +109,5 @@ func (p *parquetRows) next() (Record, error) {
 		}
 		return Record{}, rowError(p.count, text, err)
 	}
-	p.ended = err
 	return Record{Line: p.count, Document: d}, err
 }

@@ -68,21 +68,19 @@ type Info struct {
 	Sheet    string
 }
 
+// formatNames describe the formats that are not tables.
+var formatNames = map[Format]string{
+	JSONLines: "JSON lines", JSON: "JSON", GeoJSON: "GeoJSON, one document per feature",
+	BSON: "BSON", Parquet: "Parquet",
+}
+
 // String is for people: "JSON lines, gzip, utf-16le".
 func (i Info) String() string {
 	var parts []string
-	switch i.Format {
-	case JSONLines:
-		parts = append(parts, "JSON lines")
-	case JSON:
-		parts = append(parts, "JSON")
-	case GeoJSON:
-		parts = append(parts, "GeoJSON, one document per feature")
-	case BSON:
-		parts = append(parts, "BSON")
-	case Parquet:
-		parts = append(parts, "Parquet")
-	case XLSX:
+	switch name := formatNames[i.Format]; {
+	case name != "":
+		parts = []string{name}
+	case i.Format == XLSX:
 		parts = append([]string{fmt.Sprintf("Excel workbook, sheet %q", i.Sheet)}, i.Table.describe()[1:]...)
 	default:
 		parts = i.Table.describe()
@@ -148,8 +146,9 @@ type reader interface {
 
 // Reader is a stream of records.
 type Reader struct {
-	info Info
-	r    reader
+	info  Info
+	r     reader
+	ended error // what has ended the stream
 	// first is what was read to see whether the file is what it seems.
 	first []pending
 	plain io.Reader // see Lines
@@ -167,11 +166,8 @@ func (r *Reader) Close() {
 
 // Notes describes the cells read so far that were not stored as they are written.
 func (r *Reader) Notes() []string {
-	if t, ok := r.r.(*table); ok {
-		return t.notes()
-	}
-	if f, ok := r.r.(*featureCollection); ok {
-		return f.notes()
+	if format, ok := r.r.(interface{ notes() []string }); ok {
+		return format.notes()
 	}
 	return nil
 }
@@ -195,7 +191,7 @@ func (r *Reader) Info() Info { return r.info }
 // Total is the line of a table's last row if that has the sum of the rows above it;
 // 0 if not, or before the end.
 func (r *Reader) Total() int {
-	if t, ok := r.r.(*table); ok && t.ended == io.EOF {
+	if t, ok := r.r.(*table); ok && r.ended == io.EOF {
 		return t.totals.found()
 	}
 	return 0
@@ -215,7 +211,19 @@ func (r *Reader) Next() (Record, error) {
 		r.first = r.first[1:]
 		return p.rec, p.err
 	}
-	return r.r.next()
+	return r.read()
+}
+
+// read asks the format for a record, unless the stream has ended.
+func (r *Reader) read() (Record, error) {
+	if r.ended != nil {
+		return Record{}, r.ended
+	}
+	rec, err := r.r.next()
+	if err != nil && !errors.As(err, new(*RowError)) {
+		r.ended = err
+	}
+	return rec, err
 }
 
 // Open finds out what r has and reads it. An error refuses the file as a whole.
@@ -302,7 +310,7 @@ const probeRows = 3
 // of another kind than it seems, and refused as a whole.
 func (r *Reader) probe() error {
 	for range probeRows {
-		rec, err := r.r.next()
+		rec, err := r.read()
 		rec.JSON = bytes.Clone(rec.JSON)
 		r.first = append(r.first, pending{rec, err})
 		if bad := (*RowError)(nil); !errors.As(err, &bad) {

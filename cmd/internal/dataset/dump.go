@@ -17,7 +17,6 @@ type dump struct {
 	max   int
 	count int
 	buf   []byte
-	ended error
 }
 
 // leastBSON is the size of an empty document.
@@ -45,15 +44,6 @@ func isBSON(head []byte) bool {
 }
 
 func (d *dump) next() (Record, error) {
-	if d.ended != nil {
-		return Record{}, d.ended
-	}
-	rec, err := d.read()
-	d.ended = err
-	return rec, err
-}
-
-func (d *dump) read() (Record, error) {
 	d.count++
 	head, err := d.r.Peek(4)
 	if err == io.EOF && len(head) == 0 {

@@ -21,17 +21,6 @@ type featureCollection struct {
 // maxOthers is how many of the omitted members a note names.
 const maxOthers = 10
 
-func (f *featureCollection) next() (rec Record, err error) {
-	if f.ended != nil {
-		return rec, f.ended
-	}
-	rec, err = f.feature()
-	if bad := (*RowError)(nil); err != nil && !errors.As(err, &bad) {
-		f.ended = err
-	}
-	return rec, err
-}
-
 // peek skips white space and returns the next byte, which it does not consume.
 func (f *featureCollection) peek() (byte, error) {
 	for {
@@ -75,7 +64,7 @@ func (f *featureCollection) separator(end string) (ended bool, err error) {
 	return c == end[0], err
 }
 
-func (f *featureCollection) feature() (Record, error) {
+func (f *featureCollection) next() (Record, error) {
 	if !f.opened {
 		f.opened, f.line = true, 1
 		if _, err := f.accept("{", true); err != nil {
@@ -97,7 +86,7 @@ func (f *featureCollection) feature() (Record, error) {
 			return Record{}, err
 		}
 	}
-	return f.feature()
+	return f.next()
 }
 
 // member reads the next member of the collection, but of the features only their start.

@@ -169,21 +169,9 @@ type jsonStream struct {
 	textRows
 	array int // the line in which the open array began; 0: none is open
 	value bool
-	ended error
 }
 
-func (j *jsonStream) next() (rec Record, err error) {
-	if j.ended != nil {
-		return rec, j.ended
-	}
-	rec, err = j.read()
-	if bad := (*RowError)(nil); err != nil && !errors.As(err, &bad) {
-		j.ended = err
-	}
-	return rec, err
-}
-
-func (j *jsonStream) read() (Record, error) {
+func (j *jsonStream) next() (Record, error) {
 	j.line = cmp.Or(j.line, 1)
 	for {
 		c, err := j.r.ReadByte()

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/csv"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -89,7 +88,6 @@ type table struct {
 	totals  totals
 	sheet   *sheetRows // the same as rows, for a worksheet
 	escaped tally      // cells that have lost an apostrophe, see EscapeCell
-	ended   error
 }
 
 // filled is how many cells of a row have something in them.
@@ -237,14 +235,10 @@ func headerRow(s sampled) (int, error) {
 }
 
 func (t *table) next() (Record, error) {
-	for t.ended == nil {
+	for {
 		row, line, err := t.rows.read()
-		if bad := (*RowError)(nil); errors.As(err, &bad) {
-			return Record{}, err
-		}
 		if err != nil {
-			t.ended = err
-			break
+			return Record{}, err
 		}
 		if line <= t.info.Header || filled(row) == 0 {
 			continue
@@ -256,7 +250,6 @@ func (t *table) next() (Record, error) {
 			return rec, err
 		}
 	}
-	return Record{}, t.ended
 }
 
 // rowText is a row as it may stand in a file.

@@ -101,7 +101,7 @@ func decodeText(raw *bufio.Reader, head []byte, name string) (*bufio.Reader, str
 		return nil, "", err
 	}
 	head = head[skip:]
-	var t []transform.Transformer
+	text := io.Reader(raw)
 	if name == utf8Name {
 		if bytes.IndexByte(head, 0) >= 0 {
 			return nil, "", fmt.Errorf("the file is not text: it has a zero byte in line %d", lineAt(head, bytes.IndexByte(head, 0)))
@@ -109,14 +109,11 @@ func decodeText(raw *bufio.Reader, head []byte, name string) (*bufio.Reader, str
 		if err := checkUTF8(head); err != nil {
 			return nil, "", err
 		}
+		if bytes.IndexByte(head, '\n') >= 0 || bytes.IndexByte(head, '\r') < 0 {
+			return raw, name, nil
+		}
 	} else {
-		t = append(t, enc.NewDecoder())
-	}
-	text := io.Reader(raw)
-	if len(t) > 0 {
-		text = transform.NewReader(raw, t[0])
-	} else if bytes.IndexByte(head, '\n') >= 0 || bytes.IndexByte(head, '\r') < 0 {
-		return raw, name, nil
+		text = transform.NewReader(raw, enc.NewDecoder())
 	}
 	out := bufio.NewReaderSize(text, sampleBytes)
 	decoded, err := sample(out)
