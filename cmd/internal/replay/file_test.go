@@ -69,9 +69,9 @@ func FuzzRead(f *testing.F) {
 		}
 		for i := range r.Requests {
 			q := &r.Requests[i]
-			if m := messageOf(api.Kind(q.Kind)); m != nil && api.Decode(q.Request, m) == nil {
+			if m, _ := messagesOf(api.Kind(q.Kind)); m != nil && api.Decode(q.Request, m) == nil {
 				for _, a := range q.Answers {
-					_, _ = replyOf(m, api.Code(q.Code), [][]byte{a.Bytes})
+					_, _ = replyOf(api.Kind(q.Kind), m, api.Code(q.Code), [][]byte{a.Bytes})
 				}
 			}
 		}

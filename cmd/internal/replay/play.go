@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -73,15 +74,7 @@ func Play(ctx context.Context, rec *Recording, o Options) (*Report, error) {
 		p.ends[i] = i
 	}
 	end := func(i int) uint64 { return rec.Requests[i].At + rec.Requests[i].Micros }
-	slices.SortStableFunc(p.ends, func(a, b int) int {
-		if x, y := end(a), end(b); x != y {
-			if x < y {
-				return -1
-			}
-			return 1
-		}
-		return 0
-	})
+	slices.SortStableFunc(p.ends, func(a, b int) int { return cmp.Compare(end(a), end(b)) })
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	wake := context.AfterFunc(ctx, func() { p.fail(ctx.Err()) })
@@ -120,9 +113,7 @@ func Play(ctx context.Context, rec *Recording, o Options) (*Report, error) {
 			for p.passed < len(p.ends) && p.done[p.ends[p.passed]] {
 				p.passed++
 			}
-			if err != nil && p.failed == nil {
-				p.failed = err
-			}
+			p.failed = cmp.Or(p.failed, err)
 			p.progress.Signal()
 		})
 	}
@@ -136,9 +127,7 @@ func Play(ctx context.Context, rec *Recording, o Options) (*Report, error) {
 func (p *player) fail(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.failed == nil {
-		p.failed = err
-	}
+	p.failed = cmp.Or(p.failed, err)
 	p.progress.Signal()
 }
 
@@ -162,7 +151,7 @@ func (p *player) await(ctx context.Context, r *api.Recorded, before int) error {
 func (p *player) play(ctx context.Context, c *wire.Conn, i int) error {
 	r := &p.rec.Requests[i]
 	kind := api.Kind(r.Kind)
-	m := messageOf(kind)
+	m, _ := messagesOf(kind)
 	if m == nil || api.Code(r.Code).Retryable() {
 		p.leaveOut() // it did nothing, and its client has sent it again
 		return nil
@@ -174,7 +163,7 @@ func (p *player) play(ctx context.Context, c *wire.Conn, i int) error {
 	err := api.Decode(r.Request, m)
 	var old *reply
 	if err == nil {
-		old, err = replyOf(m, api.Code(r.Code), frames)
+		old, err = replyOf(kind, m, api.Code(r.Code), frames)
 	}
 	if err != nil {
 		return fmt.Errorf("request %d of the recording: %w", i+1, err)
@@ -188,7 +177,7 @@ func (p *player) play(ctx context.Context, c *wire.Conn, i int) error {
 	if err != nil {
 		return fmt.Errorf("request %d, %s: %w", i+1, kind, err)
 	}
-	now, err := replyOf(m, code, got)
+	now, err := replyOf(kind, m, code, got)
 	if err != nil {
 		return fmt.Errorf("the answer to request %d, %s: %w", i+1, kind, err)
 	}
@@ -230,16 +219,14 @@ func send(ctx context.Context, c *wire.Conn, kind api.Kind, body []byte, limit t
 			frames = append(frames, part)
 			return nil
 		})
-		var refusal *api.Error
-		if err == nil || !errors.As(err, &refusal) {
+		refusal, ok := errors.AsType[*api.Error](err)
+		if !ok {
 			return frames, api.CodeOK, err
 		}
 		if !refusal.Code.Retryable() && !refusal.Code.Unknown() || ctx.Err() != nil {
 			return nil, refusal.Code, nil
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if !router.Pause(ctx, 20*time.Millisecond) {
 			return nil, refusal.Code, nil
 		}
 	}

@@ -36,26 +36,29 @@ func codeOf(e *api.Error) api.Code {
 func itemOf(d *api.Document) item { return item{d.ID, api.CodeOK, d.Version, d.UpdatedAt, d.Body} }
 
 // replyOf reads the frames of an answer to a request.
-func replyOf(request api.Message, code api.Code, frames [][]byte) (*reply, error) {
+func replyOf(kind api.Kind, request api.Message, code api.Code, frames [][]byte) (*reply, error) {
 	r := &reply{code: code}
 	if code != api.CodeOK {
 		return r, nil
 	}
 	for _, body := range frames {
-		if err := r.add(request, body); err != nil {
+		_, frame := messagesOf(kind)
+		if frame == nil {
+			break
+		}
+		if err := api.Decode(body, frame); err != nil {
 			return nil, err
 		}
+		r.add(request, frame)
 	}
 	return r, nil
 }
 
-func (r *reply) add(request api.Message, body []byte) error {
-	switch q := request.(type) {
-	case *api.WriteRequest:
-		var m api.WriteReply
-		if err := api.Decode(body, &m); err != nil {
-			return err
-		}
+// add takes in one frame of the answer to a request.
+func (r *reply) add(request, frame api.Message) {
+	switch m := frame.(type) {
+	case *api.WriteReply:
+		q := request.(*api.WriteRequest)
 		for i := range m.Results {
 			w := &m.Results[i]
 			one := item{code: codeOf(w.Error), version: w.Version, time: w.Time, body: w.Doc}
@@ -64,11 +67,8 @@ func (r *reply) add(request api.Message, body []byte) error {
 			}
 			r.items = append(r.items, one)
 		}
-	case *api.GetRequest:
-		var m api.GetReply
-		if err := api.Decode(body, &m); err != nil {
-			return err
-		}
+	case *api.GetReply:
+		q := request.(*api.GetRequest)
 		for i := range m.Results {
 			one := itemOf(&m.Results[i].Doc)
 			if one.code = codeOf(m.Results[i].Error); one.id == "" && i < len(q.IDs) {
@@ -76,67 +76,34 @@ func (r *reply) add(request api.Message, body []byte) error {
 			}
 			r.items = append(r.items, one)
 		}
-	case *api.LockRequest:
-		var m api.LockReply
-		if err := api.Decode(body, &m); err != nil {
-			return err
-		}
+	case *api.LockReply:
 		one := itemOf(&m.Result.Doc)
-		one.code, one.id = codeOf(m.Result.Error), q.Document
+		one.code, one.id = codeOf(m.Result.Error), request.(*api.LockRequest).Document
 		r.items = append(r.items, one)
-	case *api.ScanRequest:
-		var m api.ScanPage
-		if err := api.Decode(body, &m); err != nil {
-			return err
-		}
+	case *api.ScanPage:
 		r.documents(m.Docs)
 		r.time, r.cursor = m.Time, m.Cursor
-	case *api.FindRequest:
-		var m api.FindPage
-		if err := api.Decode(body, &m); err != nil {
-			return err
-		}
+	case *api.FindPage:
 		r.documents(m.Docs)
 		r.time, r.cursor = m.Time, m.Cursor
 		r.value += fmt.Sprint(m.Count)
 		if len(m.Values) > 0 {
 			r.value += " " + doc.Raw(m.Values).String()
 		}
-	case *api.HistoryRequest:
-		var m api.HistoryReply
-		if err := api.Decode(body, &m); err != nil {
-			return err
-		}
+	case *api.HistoryReply:
 		r.documents(m.Versions)
-	case *api.CountRequest:
-		var m api.CountReply
-		if err := api.Decode(body, &m); err != nil {
-			return err
-		}
+	case *api.CountReply:
 		r.value = fmt.Sprint(m.Count)
-	case *api.AggregateRequest:
-		var m api.AggregatePage
-		if err := api.Decode(body, &m); err != nil {
-			return err
-		}
+	case *api.AggregatePage:
 		for it := doc.Raw(m.Results).Iter(); it.Next(); {
 			r.items = append(r.items, item{id: fmt.Sprint("result ", len(r.items)+1), body: it.Value()})
 		}
 		r.time = max(r.time, m.Time)
-	case *api.EvaluateRequest:
-		var m api.EvaluateReply
-		if err := api.Decode(body, &m); err != nil {
-			return err
-		}
-		r.items = append(r.items, item{id: q.Document.ID, body: m.Body})
-	case *api.CommitRequest:
-		var m api.CommitReply
-		if err := api.Decode(body, &m); err != nil {
-			return err
-		}
+	case *api.EvaluateReply:
+		r.items = append(r.items, item{id: request.(*api.EvaluateRequest).Document.ID, body: m.Body})
+	case *api.CommitReply:
 		r.time = m.Time
 	}
-	return nil
 }
 
 func (r *reply) documents(all []api.Document) {
@@ -200,9 +167,7 @@ func sameBody(a, b []byte) bool {
 	if len(a) == 0 || len(b) == 0 || x.Kind() != y.Kind() || x.Len() != y.Len() {
 		return false
 	}
-	switch x.Kind() {
-	case doc.KindMap, doc.KindArray:
-	default:
+	if x.Kind() != doc.KindMap && x.Kind() != doc.KindArray {
 		return false
 	}
 	i, j := x.Iter(), y.Iter()

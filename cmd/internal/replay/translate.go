@@ -106,37 +106,38 @@ func (t *translator) forget(name string) {
 	delete(t.numbers, name)
 }
 
-// messageOf is an empty request of a kind; nil: such requests are not played.
-func messageOf(k api.Kind) api.Message {
+// messagesOf returns an empty request of a kind, and an empty frame of its answer. Without a request, the kind is
+// not played. Without a frame, only the answer's code is compared.
+func messagesOf(k api.Kind) (request, frame api.Message) {
 	switch k {
 	case api.KindWrite:
-		return new(api.WriteRequest)
+		return new(api.WriteRequest), new(api.WriteReply)
 	case api.KindGet:
-		return new(api.GetRequest)
+		return new(api.GetRequest), new(api.GetReply)
 	case api.KindScan:
-		return new(api.ScanRequest)
+		return new(api.ScanRequest), new(api.ScanPage)
 	case api.KindCount:
-		return new(api.CountRequest)
+		return new(api.CountRequest), new(api.CountReply)
 	case api.KindHistory:
-		return new(api.HistoryRequest)
+		return new(api.HistoryRequest), new(api.HistoryReply)
 	case api.KindFind:
-		return new(api.FindRequest)
+		return new(api.FindRequest), new(api.FindPage)
 	case api.KindAggregate:
-		return new(api.AggregateRequest)
+		return new(api.AggregateRequest), new(api.AggregatePage)
 	case api.KindCommit:
-		return new(api.CommitRequest)
+		return new(api.CommitRequest), new(api.CommitReply)
 	case api.KindLock:
-		return new(api.LockRequest)
+		return new(api.LockRequest), new(api.LockReply)
 	case api.KindUnlock:
-		return new(api.UnlockRequest)
+		return new(api.UnlockRequest), nil
 	case api.KindEvaluate:
-		return new(api.EvaluateRequest)
+		return new(api.EvaluateRequest), new(api.EvaluateReply)
 	case api.KindCreateCollection:
-		return new(api.CreateCollectionRequest)
+		return new(api.CreateCollectionRequest), nil
 	case api.KindDropCollection:
-		return new(api.DropCollectionRequest)
+		return new(api.DropCollectionRequest), nil
 	}
-	return nil
+	return nil, nil
 }
 
 // request is a recorded request as the other cluster understands it.
