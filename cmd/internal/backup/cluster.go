@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router"
 )
 
 // Cluster is a cluster as backups need it: a Source and a Target.
@@ -52,12 +53,7 @@ func unanswered(ctx context.Context, err error, since time.Time) bool {
 	if !silent || time.Since(since) > patience {
 		return false
 	}
-	select {
-	case <-time.After(100 * time.Millisecond):
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return router.Pause(ctx, 100*time.Millisecond)
 }
 
 // Changes implements Source.

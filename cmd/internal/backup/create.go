@@ -170,12 +170,15 @@ func Create(ctx context.Context, src Source, s Store, o CreateOptions) (made *Co
 }
 
 // hold keeps the history from the copy's beginning on, and that since the last copy.
-func (c *creating) hold(ctx context.Context, at client.Timestamp, seconds time.Duration) (*client.Held, error) {
-	return c.src.Hold(ctx, c.holdRequest(at, seconds))
+func (c *creating) hold(ctx context.Context) (*client.Held, error) {
+	return c.src.Hold(ctx, c.holdRequest())
 }
 
-func (c *creating) holdRequest(at client.Timestamp, d time.Duration) api.HoldRequest {
-	return api.HoldRequest{Hold: c.state.Hold, At: uint64(at), Seconds: uint32(d / time.Second), Owner: "idb backup", Since: uint64(max(c.state.After, 1))}
+func (c *creating) holdRequest() api.HoldRequest {
+	return api.HoldRequest{
+		Hold: c.state.Hold, At: uint64(cmp.Or(c.state.After, c.state.Copy.Time)),
+		Seconds: uint32(holdTime / time.Second), Owner: "idb backup", Since: uint64(max(c.state.After, 1)),
+	}
 }
 
 // begin fixes the copy's time and what it is to have.
@@ -189,7 +192,7 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 	if last != nil {
 		// Before anything else, for the changes since the last copy may be about to
 		// expire. That hold stays at the earlier time, so the copy's own is another one.
-		if _, err := c.hold(ctx, last.Time, holdTime); err != nil {
+		if _, err := c.hold(ctx); err != nil {
 			return err
 		}
 		now = c.src.NewRequestID()
@@ -414,11 +417,7 @@ func (c *creating) resume(ctx context.Context, cluster, recovery string, all []*
 	case time.Since(m.Began) > 24*time.Hour:
 		why = "it is too old"
 	default:
-		from := m.Time
-		if c.state.After != 0 {
-			from = c.state.After
-		}
-		if _, err := c.hold(ctx, from, holdTime); err != nil {
+		if _, err := c.hold(ctx); err != nil {
 			return false, err
 		}
 		c.Say("resuming the interrupted backup of %s", m.Clock.Format(time.RFC3339))
@@ -444,7 +443,7 @@ func (c *creating) discard(ctx context.Context, why string) error {
 // run backs up the collections that are left.
 func (c *creating) run(ctx context.Context) error {
 	hold := func(ctx context.Context, req api.HoldRequest) error { _, err := c.src.Hold(ctx, req); return err }
-	defer jobs.KeepHistory(ctx, hold, c.holdRequest(cmp.Or(c.state.After, c.state.Copy.Time), holdTime), 0).Stop()
+	defer jobs.KeepHistory(ctx, hold, c.holdRequest(), 0).Stop()
 	for m := &c.state.Copy; c.state.Next < len(m.Collections); c.state.Next++ {
 		x := &m.Collections[c.state.Next]
 		var err error

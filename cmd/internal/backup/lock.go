@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+
+	"github.com/impossibledb/idb/router"
 )
 
 // The lock of a bucket is an object that its holder rewrites every beat. If it stays the same for
@@ -60,12 +62,7 @@ func (b *Bucket) Lock(ctx context.Context) (held context.Context, unlock func() 
 	held, end := context.WithCancel(ctx)
 	var keeping sync.WaitGroup
 	keeping.Go(func() {
-		for {
-			select {
-			case <-held.Done():
-				return
-			case <-time.After(b.beat):
-			}
+		for router.Pause(held, b.beat) {
 			if errors.Is(bounded(l.renew), ErrInUse) {
 				end()
 			}
@@ -163,9 +160,7 @@ func (l *bucketLock) awaitStale(ctx context.Context, name string) (etag string, 
 			return "", ErrInUse
 		}
 		etag = info.ETag
-		select {
-		case <-time.After(l.beat / 4):
-		case <-ctx.Done():
+		if !router.Pause(ctx, l.beat/4) {
 			return "", ctx.Err()
 		}
 	}

@@ -27,18 +27,12 @@ func mergeAll(ctx context.Context, s Store, files []File, key *Key, at uint64) (
 	for i, f := range files {
 		in[i] = input{f, s, key}
 	}
-	most, dir := filesAtOnce, ""
+	most, dir := filesAtOnce, "" // RemoveAll ignores an empty path
 	var own *Key
-	remove := func() error {
-		if dir == "" {
-			return nil
-		}
-		return os.RemoveAll(dir)
-	}
 	for n := 0; ; n++ {
 		if len(in) <= most {
 			if m, err = openMerge(ctx, in); err == nil {
-				return m, func() error { return errors.Join(m.Close(), remove()) }, nil
+				return m, func() error { return errors.Join(m.Close(), os.RemoveAll(dir)) }, nil
 			}
 		} else {
 			if dir == "" {
@@ -57,7 +51,7 @@ func mergeAll(ctx context.Context, s Store, files []File, key *Key, at uint64) (
 		}
 		crowded := (*crowdedError)(nil)
 		if !errors.As(err, &crowded) || crowded.open < 4 {
-			return nil, nil, errors.Join(err, remove())
+			return nil, nil, errors.Join(err, os.RemoveAll(dir))
 		}
 		most, err = crowded.open/2, nil
 	}

@@ -2,10 +2,12 @@ package backup
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -37,17 +39,7 @@ func (r *Record) origin() (version uint64, createdAt hlc.Timestamp) {
 
 // compare orders the records of a file.
 func (r *Record) compare(o *Record) int {
-	switch {
-	case r.ID < o.ID:
-		return -1
-	case r.ID > o.ID:
-		return 1
-	case r.Time < o.Time:
-		return -1
-	case r.Time > o.Time:
-		return 1
-	}
-	return 0
+	return cmp.Or(strings.Compare(r.ID, o.ID), cmp.Compare(r.Time, o.Time))
 }
 
 // The records of a file, before they are packed:

@@ -60,7 +60,7 @@ func (c *creating) settleDefinitions(ctx context.Context) (*client.Held, error) 
 	m := &c.state.Copy
 	known := uint64(m.Time)
 	for range maxRereads {
-		later, err := c.hold(ctx, cmp.Or(c.state.After, m.Time), holdTime)
+		later, err := c.hold(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -89,7 +89,7 @@ func (c *creating) settleDefinitions(ctx context.Context) (*client.Held, error) 
 // that time still finds it.
 func (c *creating) renamedAway(ctx context.Context, x *Collection) (bool, error) {
 	m := &c.state.Copy
-	later, err := c.hold(ctx, cmp.Or(c.state.After, m.Time), holdTime)
+	later, err := c.hold(ctx)
 	if err != nil {
 		return false, err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // Operations are the cluster settings that client.Settings does not include.
@@ -31,10 +32,7 @@ var settingNames = map[string]string{
 	"Order":               "--insertion-order",
 }
 
-func denied(err error) bool {
-	var e *client.Error
-	return errors.As(err, &e) && e.Code == api.CodeNotAllowed
-}
+func denied(err error) bool { return exit.HasCode(err, api.CodeNotAllowed) }
 
 // restoreSettings gives an empty cluster the settings of the backup. A cluster with collections
 // keeps its own. Every setting that differs from the backup afterwards is named.
