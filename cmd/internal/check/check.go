@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 )
@@ -244,25 +246,21 @@ func Run(ctx context.Context, db *client.DB, o Options) (*Report, error) {
 	r.nodeProblems(status)
 	owners := map[uint32][]uint32{} // partition to groups
 	var mu sync.Mutex
-	var wg sync.WaitGroup
-	next := make(chan *Group)
-	for range min(o.Parallel, len(r.Groups)) {
-		wg.Go(func() {
-			for g := range next {
-				owned := checkGroup(ctx, db.Check, o, status, g)
-				mu.Lock()
-				for _, p := range owned {
-					owners[p] = append(owners[p], g.ID)
-				}
-				mu.Unlock()
+	var all errgroup.Group
+	all.SetLimit(o.Parallel)
+	for i := range r.Groups {
+		g := &r.Groups[i]
+		all.Go(func() error {
+			owned := checkGroup(ctx, db.Check, o, status, g)
+			mu.Lock()
+			defer mu.Unlock()
+			for _, p := range owned {
+				owners[p] = append(owners[p], g.ID)
 			}
+			return nil
 		})
 	}
-	for i := range r.Groups {
-		next <- &r.Groups[i]
-	}
-	close(next)
-	wg.Wait()
+	_ = all.Wait() // errors are in the report
 	if len(o.Groups) == 0 && !slices.ContainsFunc(r.Groups, func(g Group) bool { return g.Error != "" }) && settled(ctx, db, t) {
 		r.checkOwners(uint32(len(t.Owners)), owners)
 	}

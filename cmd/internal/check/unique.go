@@ -82,8 +82,7 @@ func compareUnique(ctx context.Context, db *client.DB, o Options, info *client.C
 	if len(of.Indexes) > 0 {
 		u.Index, entries = of.Indexes[0].Spec.Name, unique.Name(info.Name, of.Indexes[0].ID)
 	}
-	rate := o.RateKiB
-	rate = cmp.Or(rate, defaultRateKiB)
+	rate := cmp.Or(o.RateKiB, defaultRateKiB)
 	c := comparison{u: &u, set: unique.SetOf(of), entries: entries, db: db, bytesPerSecond: float64(rate) * 1024, began: time.Now(), progress: o.Progress}
 	c.global = len(of.Indexes) > 0 && of.Indexes[0].Spec.Global
 	err := c.run(ctx)

@@ -93,8 +93,7 @@ type queryReply struct {
 }
 
 func query(ctx context.Context, db *client.DB, q queryAsk) (any, error) {
-	text := strings.TrimSpace(q.Text)
-	text = cmp.Or(text, "{}")
+	text := cmp.Or(strings.TrimSpace(q.Text), "{}")
 	parsed, err := doc.Form2.FromJSON([]byte(text))
 	if err != nil {
 		return nil, api.Refuse(api.CodeBadQuery, "%v", err)

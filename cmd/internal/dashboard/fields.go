@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -51,10 +52,7 @@ func fields(ctx context.Context, db *client.DB, q struct{ Collection string }) (
 	out := struct {
 		Samples int          `json:"samples"`
 		Fields  []*fieldView `json:"fields"`
-	}{len(seen), []*fieldView{}}
-	for _, f := range s.fields {
-		out.Fields = append(out.Fields, f)
-	}
+	}{len(seen), slices.AppendSeq([]*fieldView{}, maps.Values(s.fields))}
 	slices.SortFunc(out.Fields, func(a, b *fieldView) int { return strings.Compare(a.Path, b.Path) })
 	return out, nil
 }

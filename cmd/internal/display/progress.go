@@ -21,12 +21,12 @@ type Progress struct {
 	after   time.Time // nothing is drawn before, and the line is erased at the end; zero: it stays
 	text    func(columns int) string
 
-	mu     sync.Mutex
-	drawn  bool // a bar is on the screen
-	closed bool
+	mu    sync.Mutex
+	drawn bool // a bar is on the screen
 
-	stop chan struct{}
-	done chan struct{}
+	closed sync.Once
+	stop   chan struct{}
+	done   chan struct{}
 }
 
 // StartProgress begins to show documents of an import or export. total is of
@@ -92,14 +92,9 @@ func (p *Progress) Line(format string, args ...any) {
 
 // Close draws the last state, leaves it on the screen and ends. It may be
 // called more than once.
-func (p *Progress) Close() {
-	p.mu.Lock()
-	first := !p.closed
-	p.closed = true
-	p.mu.Unlock()
-	if !first {
-		return
-	}
+func (p *Progress) Close() { p.closed.Do(p.finish) }
+
+func (p *Progress) finish() {
 	close(p.stop)
 	<-p.done
 	switch {

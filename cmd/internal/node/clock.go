@@ -53,18 +53,16 @@ func (c *clocks) start() {
 	c.bg.Go(func() {
 		for {
 			c.round(ctx)
-			wait := time.NewTimer(clockRound)
+			wait := clockRound
 			select {
 			case <-c.agreed.Settled():
 			default:
-				wait.Reset(clockFirst)
+				wait = clockFirst
 			}
 			select {
-			case <-wait.C:
+			case <-time.After(wait):
 			case <-c.now:
-				wait.Stop()
 			case <-ctx.Done():
-				wait.Stop()
 				return
 			}
 		}

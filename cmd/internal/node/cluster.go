@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
@@ -31,7 +32,7 @@ func (n *Node) readIdentity() error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("data directory %s: its %s file cannot be read: %w", n.cfg.DataDir, fileCluster, cause(err))
+		return fmt.Errorf("data directory %s: its %s file cannot be read: %w", n.cfg.DataDir, fileCluster, exit.Bare(err))
 	}
 	id, err := admin.DecodeIdentity(b)
 	if err != nil {

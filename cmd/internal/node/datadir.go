@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/shardgroup"
@@ -110,7 +111,7 @@ func whose(fs vfs.FS, path string) (id identity, err error) {
 		err = json.Unmarshal(b, &id)
 	}
 	if err != nil {
-		err = fmt.Errorf("data directory %s: its %s file is damaged: %w (%s)", path, fileIdentity, cause(err), shardgroup.AdvicePart)
+		err = fmt.Errorf("data directory %s: its %s file is damaged: %w (%s)", path, fileIdentity, exit.Bare(err), shardgroup.AdvicePart)
 	}
 	return id, err
 }
@@ -131,11 +132,11 @@ type dataDir struct {
 // it is empty. Every refusal is one line that says what to do.
 func openDataDir(fs vfs.FS, path, node string) (_ *dataDir, err error) {
 	if err := vfs.MakeDir(fs, path); err != nil {
-		return nil, fmt.Errorf("data directory %s cannot be made: %w (check the path and its permissions)", path, cause(err))
+		return nil, fmt.Errorf("data directory %s cannot be made: %w (check the path and its permissions)", path, exit.Bare(err))
 	}
 	spare, err := vfs.OpenSpare(fs, filepath.Join(path, dirReserve), spareBytes)
 	if err != nil {
-		return nil, fmt.Errorf("data directory %s cannot be read: %w (check its permissions)", path, cause(err))
+		return nil, fmt.Errorf("data directory %s cannot be read: %w (check its permissions)", path, exit.Bare(err))
 	}
 	real := fs
 	fs = spare.Guard(fs)
@@ -144,7 +145,7 @@ func openDataDir(fs vfs.FS, path, node string) (_ *dataDir, err error) {
 		if errors.Is(err, syscall.EAGAIN) || errors.Is(err, syscall.EACCES) && canWrite(fs, path) || strings.Contains(err.Error(), "held by current process") {
 			return nil, fmt.Errorf("data directory %s is in use by another idb process (stop it, or give this node a directory of its own)", path)
 		}
-		return nil, fmt.Errorf("data directory %s is not writable: %w (check permissions and free space)", path, cause(err))
+		return nil, fmt.Errorf("data directory %s is not writable: %w (check permissions and free space)", path, exit.Bare(err))
 	}
 	d := &dataDir{fs: fs, path: path, lock: lock, spare: spare}
 	defer func() {
@@ -158,7 +159,7 @@ func openDataDir(fs vfs.FS, path, node string) (_ *dataDir, err error) {
 	}
 	names, err := d.fs.List(path)
 	if err != nil {
-		return nil, fmt.Errorf("data directory %s cannot be read: %w", path, cause(err))
+		return nil, fmt.Errorf("data directory %s cannot be read: %w", path, exit.Bare(err))
 	}
 	for _, n := range names {
 		if !parts[n] {
@@ -202,7 +203,7 @@ func (d *dataDir) begin() error {
 	id := d.id
 	id.Format, id.Life = max(id.Format, formatVersion), d.life()
 	if err := d.writeJSON(fileIdentity, id); err != nil {
-		return fmt.Errorf("data directory %s: its %s file cannot be written: %w (check permissions and free space)", d.path, fileIdentity, cause(err))
+		return fmt.Errorf("data directory %s: its %s file cannot be written: %w (check permissions and free space)", d.path, fileIdentity, exit.Bare(err))
 	}
 	d.id = id
 	return nil
@@ -247,7 +248,7 @@ func (d *dataDir) create(node string, names []string) error {
 	_, _ = rand.Read(raw[:])
 	d.id = identity{Format: formatVersion, Node: node, Incarnation: hex.EncodeToString(raw[:])}
 	if err := d.writeJSON(fileIdentity, d.id); err != nil {
-		return fmt.Errorf("data directory %s is not writable: %w (check permissions and free space)", d.path, cause(err))
+		return fmt.Errorf("data directory %s is not writable: %w (check permissions and free space)", d.path, exit.Bare(err))
 	}
 	return nil
 }
@@ -278,12 +279,4 @@ func canWrite(fs vfs.FS, dir string) bool {
 		return false
 	}
 	return fs.Remove(name) == nil
-}
-
-// cause drops the "open /path:" that the message around it already says.
-func cause(err error) error {
-	if pe, ok := errors.AsType[*os.PathError](err); ok {
-		return pe.Err
-	}
-	return err
 }

@@ -173,10 +173,6 @@ func (d *Dev) awaitReady(ctx context.Context) error {
 			if why = n.notReady(); why != nil {
 				break
 			}
-			if known, _ := n.places.View().Node(n.self); known != n.Self() {
-				why = fmt.Errorf("node %s has not registered its addresses", n.ID())
-				break
-			}
 		}
 		if why == nil {
 			return nil

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,11 +58,7 @@ func (n *Node) dialSourceNode(ctx context.Context, source *api.LinkSource, addr 
 		}
 		dial = store.Dial(dial, false)
 	}
-	certified := addr
-	if source.ServerName != "" {
-		certified = source.ServerName
-	}
-	nc, err := dial(ctx, certified)
+	nc, err := dial(ctx, cmp.Or(source.ServerName, addr))
 	if err != nil {
 		return nil, err
 	}

@@ -120,8 +120,7 @@ func listen(cfg Config) (p ports, err error) {
 			continue
 		}
 		p.close()
-		advice := cfg.otherPorts
-		advice = cmp.Or(advice, "another with --"+l.name+"-addr")
+		advice := cmp.Or(cfg.otherPorts, "another with --"+l.name+"-addr")
 		if errors.Is(err, syscall.EADDRINUSE) {
 			return ports{}, fmt.Errorf("%s port %s is in use (stop what uses it, perhaps another idb, or choose %s)", l.name, l.addr, advice)
 		}
@@ -513,8 +512,7 @@ func (n *Node) Retention(id placement.CollectionID) (shardgroup.Retention, bool)
 	if !ok {
 		return shardgroup.Retention{}, false // perhaps newer than this view
 	}
-	seconds := c.Options.RetentionSeconds
-	seconds = cmp.Or(seconds, v.Settings.RetentionSeconds)
+	seconds := cmp.Or(c.Options.RetentionSeconds, v.Settings.RetentionSeconds)
 	r := shardgroup.Retention{Versions: c.Options.RetentionVersions, Forever: seconds == api.RetainForever}
 	if !r.Forever {
 		const most = 200 * 365 * 24 * 3600 // what a Duration holds, with room

@@ -72,13 +72,11 @@ func (n support) Record(ctx context.Context, req *api.RecordRequest) (*api.Recor
 		if len(r.kept) == 0 {
 			some := r.some
 			r.mu.Unlock()
-			wait := time.NewTimer(recordWait)
 			select {
 			case <-some:
-			case <-wait.C:
+			case <-time.After(recordWait):
 			case <-ctx.Done():
 			}
-			wait.Stop()
 			r.mu.Lock()
 			if r.began.IsZero() || req.Number != r.last { // what is kept now is another recording's
 				return &api.RecordPage{Number: req.Number}, nil

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
@@ -61,7 +62,7 @@ func (c Config) OpenStopped() (_ *Stopped, err error) {
 		s.identity, err = admin.DecodeIdentity(b)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("data directory %s: its %s file: %w", path, fileCluster, cause(err))
+		return nil, fmt.Errorf("data directory %s: its %s file: %w", path, fileCluster, exit.Bare(err))
 	}
 	places := placement.NewService(placement.Options{Self: placement.NodeID(id.Node), FS: keys.FS(s.dir.fs), Path: filepath.Join(path, fileTopology), Cluster: s.identity.ClusterID})
 	s.known = places.View()
@@ -118,7 +119,7 @@ func (s *Stopped) TakeOver(groups []placement.GroupID, why *placement.Recovery) 
 			continue
 		}
 		if err := placement.ForgetLost(s.dir.keyFile.Keyring().FS(s.dir.fs), filepath.Join(s.dir.path, fileTopology), g.Index); err != nil {
-			return fmt.Errorf("data directory %s: its %s file: %w", s.dir.path, fileTopology, cause(err))
+			return fmt.Errorf("data directory %s: its %s file: %w", s.dir.path, fileTopology, exit.Bare(err))
 		}
 	}
 	return s.stores.TakeOver(groups, why)

@@ -107,9 +107,7 @@ func (e *Exporter) Run(ctx context.Context, t *trace.Tracer) {
 		if lost > 0 && e.Failed != nil {
 			e.Failed(errors.New("they came too fast"), int(lost))
 		}
-		for len(spans) > 0 {
-			batch := spans[:min(len(spans), maxBatch)]
-			spans = spans[len(batch):]
+		for batch := range slices.Chunk(spans, maxBatch) {
 			if err := e.send(sending, limit, address, batch); err != nil && e.Failed != nil {
 				e.Failed(err, len(batch))
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -61,18 +62,13 @@ func findUser(ctx context.Context, db *client.DB, known *api.AccessReply, state 
 	if err == nil {
 		return &placement.User{User: api.User{Name: q.User, Roles: d.Roles}}, nil
 	}
-	if user := state.Claimed(q.User, q.Groups); user != nil && len(q.Roles) == 0 && hasCode(err, api.CodeUnsupported) { // an older server
-		return user, nil
+	if user := state.Claimed(q.User, q.Groups); user != nil && len(q.Roles) == 0 && exit.HasCode(err, api.CodeUnsupported) {
+		return user, nil // an older server
 	}
-	if hasCode(err, api.CodeNotAllowed) {
+	if exit.HasCode(err, api.CodeNotAllowed) {
 		return nil, api.Refuse(api.CodeNotFound, "user %s does not exist, or you lack the users permission needed to inspect other users", q.User)
 	}
 	return nil, err
-}
-
-func hasCode(err error, code api.Code) bool {
-	e, ok := errors.AsType[*client.Error](err)
-	return ok && e.Code == code
 }
 
 // checkedAs returns the operation of an AccessQuery that stands for an operation, or "" if no policy affects it.
@@ -95,7 +91,7 @@ func underPolicy(ctx context.Context, db *client.DB, q client.AccessQuery, grant
 	general := q // without a policy the document does not matter, and need not exist
 	general.ID, general.Document, general.Change = "", nil, nil
 	d, err := db.CheckAccess(ctx, general)
-	if hasCode(err, api.CodeUnsupported) { // an older server has no policies
+	if exit.HasCode(err, api.CodeUnsupported) { // an older server has no policies
 		return true, granted, nil
 	}
 	if err == nil && len(d.Rules) > 0 && (q.ID != "" || q.Document != nil) {
@@ -151,8 +147,7 @@ func why(s *placement.State, u *placement.User, need api.Need, operation, collec
 	if need.Scope == api.OnCluster {
 		collection, id = "", ""
 	}
-	on := collection
-	on = cmp.Or(on, "the cluster")
+	on := cmp.Or(collection, "the cluster")
 	var partly, has []string
 	for _, name := range u.Roles {
 		r, ok := s.Role(name)
@@ -183,8 +178,7 @@ func why(s *placement.State, u *placement.User, need api.Need, operation, collec
 	if len(has) == 0 {
 		has = []string{"the user has no permissions"}
 	}
-	star := collection
-	star = cmp.Or(star, "'*'")
+	star := cmp.Or(collection, "'*'")
 	first, _, _ := strings.Cut(need.Rights.String(), ",")
 	return false, fmt.Sprintf("no: this requires the %s permission on %s, and %s\n    idb role grant ROLE %s --on %s, then idb user roles %s ROLE...", right, on, strings.Join(has, "; "), first, star, u.Name)
 }

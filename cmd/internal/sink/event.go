@@ -2,6 +2,7 @@ package sink
 
 import (
 	"encoding/json"
+	"strconv"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -87,15 +88,11 @@ func debeziumEvent(c *cdc.SinkConfig, e *cdc.SinkEvent) ([]byte, error) {
 		}
 		after = nil
 	}
-	snapshot := "false"
-	if e.Snapshot {
-		snapshot = "true"
-	}
 	envelope := map[string]any{
 		"before": before, "after": after, "op": operationOf(c, e).debezium, "ts_ms": time.Now().UnixMilli(),
 		"source": map[string]any{
 			"connector": "idb", "name": c.Name, "db": api.DatabaseOf(e.Collection), "collection": e.Collection,
-			"ts_ms": commitTime(e).UnixMilli(), "snapshot": snapshot, "event_id": e.ID,
+			"ts_ms": commitTime(e).UnixMilli(), "snapshot": strconv.FormatBool(e.Snapshot), "event_id": e.ID,
 		},
 	}
 	if e.Cut {

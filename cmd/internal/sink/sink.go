@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -49,9 +50,7 @@ func open(c cdc.SinkConfig, getenv func(string) string, dial dialFunc) (cdc.Dest
 // checkOptions rejects the formats and options that a kind of destination does not support, and sets the
 // default format, which is the first.
 func checkOptions(c *cdc.SinkConfig, kind string, formats []string, supported ...string) error {
-	if c.Format == "" {
-		c.Format = formats[0]
-	}
+	c.Format = cmp.Or(c.Format, formats[0])
 	if !slices.Contains(formats, c.Format) {
 		return fmt.Errorf("the format of %s must be %s, not %.40q", kind, strings.Join(formats, " or "), c.Format)
 	}
