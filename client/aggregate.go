@@ -57,9 +57,7 @@ func Aggregate[T any](ctx context.Context, c *Collection, pipeline any, opts ...
 			var v T
 			if err == nil {
 				if err = raw.Decode(&v); err != nil {
-					e := refused(api.CodeBadDocument, "aggregate", c.name, "", "%v", err)
-					e.causes = []error{err}
-					err = e
+					err = refused(api.CodeBadDocument, "aggregate", c.name, "", "%v", err).causedBy(err)
 				}
 			}
 			if !yield(v, err) || err != nil {
@@ -82,9 +80,7 @@ func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOpt
 		}
 		raw, err := encode(part.v)
 		if err != nil {
-			e := refused(api.CodeBadQuery, "aggregate", c.name, "", "the %s: %v", part.name, err)
-			e.causes = []error{err}
-			return nil, e
+			return nil, refused(api.CodeBadQuery, "aggregate", c.name, "", "the %s: %v", part.name, err).causedBy(err)
 		}
 		c.db.checkSorts(part.v, raw)
 		*part.to = raw

@@ -113,8 +113,7 @@ func (db *DB) describeBranch(ctx context.Context, op, name string) (Branch, []ap
 		return branches[0], all, nil
 	}
 	e := refused(api.CodeCollectionNotFound, op, name, "", "there is no such branch (see idb branch list)")
-	e.causes = []error{ErrBranchNotFound}
-	return Branch{}, nil, e
+	return Branch{}, nil, e.causedBy(ErrBranchNotFound)
 }
 
 // DropBranch drops every collection and view of a branch, including those created in it. It rejects a

@@ -296,10 +296,7 @@ func (db *DB) DescribeCollection(ctx context.Context, name string) (CollectionIn
 // or dropped it a moment ago.
 //
 // Deprecated: Use DescribeCollection, which asks the cluster.
-func (db *DB) Knows(name string) bool {
-	v := db.c.View()
-	return v != nil && v.Collection(name) != nil
-}
+func (db *DB) Knows(name string) bool { return db.backend().CachedCollection(name) != nil }
 
 // Refresh fetches the catalog and the placement map now. Without it this client hears of others'
 // changes a moment after them.
@@ -328,9 +325,7 @@ func (db *DB) CreateCollection(ctx context.Context, name string, o CollectionOpt
 	if err != nil {
 		return info, err
 	}
-	if v := db.c.View(); v == nil || !v.Numbered(name, info.ID) { // of one that was dropped, too
-		_ = db.c.Refresh(ctx)
-	}
+	db.backend().refresh(ctx, name, info.ID) // of one that was dropped, too
 	return info, nil
 }
 
@@ -426,8 +421,4 @@ func (x *control) Read(body []byte, _ bool) error {
 
 func endOf(t time.Time) Timestamp { return hlc.EndOf(t) }
 
-func asError(err error) (*Error, bool) {
-	var e *Error
-	ok := errors.As(err, &e)
-	return e, ok
-}
+func asError(err error) (*Error, bool) { return errors.AsType[*Error](err) }

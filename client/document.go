@@ -54,9 +54,7 @@ func (d *Document) Decode(v any) error {
 		err = doc.Form2.DecodeDocument(d.meta(), d.body, v)
 	}
 	if err != nil {
-		e := refused(api.CodeBadDocument, "decode", "", "", "%s: %v", clip(d.ID), err)
-		e.causes = []error{err}
-		return e
+		return refused(api.CodeBadDocument, "decode", "", "", "%s: %v", clip(d.ID), err).causedBy(err)
 	}
 	return nil
 }

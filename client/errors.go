@@ -251,6 +251,12 @@ func refused(code Code, op, collection, id, format string, args ...any) *Error {
 	return e
 }
 
+// causedBy sets the error that e wraps, and returns e.
+func (e *Error) causedBy(cause error) *Error {
+	e.causes = []error{cause}
+	return e
+}
+
 // badDocument words an error of package doc.
 func badDocument(err error, op, collection, id string) *Error {
 	code := api.CodeBadDocument
@@ -262,9 +268,7 @@ func badDocument(err error, op, collection, id string) *Error {
 	case errors.Is(err, doc.ErrBadID):
 		code = api.CodeBadID
 	}
-	e := refused(code, op, collection, id, "%v", err)
-	e.causes = []error{err}
-	return e
+	return refused(code, op, collection, id, "%v", err).causedBy(err)
 }
 
 // ofRefusal is a server's refusal as an error.
@@ -287,9 +291,7 @@ func ofFailure(err error, op, collection, id string) *Error {
 		return &denied
 	}
 	if !errors.As(err, &f) {
-		e := refused(api.CodeUnavailable, op, collection, id, "%v", err)
-		e.causes = []error{err}
-		return e
+		return refused(api.CodeUnavailable, op, collection, id, "%v", err).causedBy(err)
 	}
 	if f.Final() {
 		e := ofRefusal(f.Refusal, op, collection, id)

@@ -122,9 +122,7 @@ func Distinct[T any](ctx context.Context, c *Collection, field string, filter an
 // valuesOf decodes the different values of a field.
 func valuesOf[T any](collection, field string, raw Raw) (values []T, err error) {
 	if err := raw.Decode(&values); err != nil {
-		e := refused(api.CodeBadDocument, "distinct", collection, "", "%s: %v", field, err)
-		e.causes = []error{err}
-		return nil, e
+		return nil, refused(api.CodeBadDocument, "distinct", collection, "", "%s: %v", field, err).causedBy(err)
 	}
 	return values, nil
 }
@@ -158,9 +156,7 @@ func (c *Collection) query(op string, filter any, r *reading) *query {
 		}
 		raw, err := encode(part.v)
 		if err != nil && q.bad == nil {
-			e := refused(api.CodeBadQuery, op, c.name, "", "the %s: %v", part.name, err)
-			e.causes = []error{err}
-			q.bad = e
+			q.bad = refused(api.CodeBadQuery, op, c.name, "", "the %s: %v", part.name, err).causedBy(err)
 		}
 		c.db.checkSorts(part.v, raw)
 		*part.to = raw

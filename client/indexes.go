@@ -170,9 +170,7 @@ func newIndexInfo(i *api.IndexInfo) IndexInfo {
 func (c *Collection) CreateIndex(ctx context.Context, x Index) (IndexInfo, error) {
 	spec, err := x.spec()
 	if err != nil {
-		e := refused(api.CodeBadIndex, "create index", c.name, "", "%v", err)
-		e.causes = []error{err}
-		return IndexInfo{}, e
+		return IndexInfo{}, refused(api.CodeBadIndex, "create index", c.name, "", "%v", err).causedBy(err)
 	}
 	var info api.IndexInfo
 	create := func() error {
@@ -183,7 +181,7 @@ func (c *Collection) CreateIndex(ctx context.Context, x Index) (IndexInfo, error
 			}
 			return err
 		}
-		return c.changeIndex(ctx, "create index", api.KindCreateIndex, &api.CreateIndexRequest{Collection: c.name, Spec: spec, RequestID: c.db.NewRequestID()}, &info)
+		return c.change(ctx, "create index", api.KindCreateIndex, &api.CreateIndexRequest{Collection: c.name, Spec: spec, RequestID: c.db.NewRequestID()}, &info)
 	}
 	if err = create(); errors.Is(err, ErrCollectionNotFound) {
 		if err = c.createImplicitly(ctx); err == nil {
@@ -218,7 +216,7 @@ func (c *Collection) createImplicitly(ctx context.Context) error {
 
 // DropIndex takes an index away.
 func (c *Collection) DropIndex(ctx context.Context, name string) error {
-	return c.changeIndex(ctx, "drop index", api.KindChangeIndex,
+	return c.change(ctx, "drop index", api.KindChangeIndex,
 		&api.ChangeIndexRequest{Collection: c.name, Name: name, Change: api.DropIndex, RequestID: c.db.NewRequestID()}, new(api.IndexInfo))
 }
 
@@ -229,7 +227,7 @@ func (c *Collection) HideIndex(ctx context.Context, name string, hidden bool) er
 	if hidden {
 		change = api.HideIndex
 	}
-	return c.changeIndex(ctx, "hide index", api.KindChangeIndex,
+	return c.change(ctx, "hide index", api.KindChangeIndex,
 		&api.ChangeIndexRequest{Collection: c.name, Name: name, Change: change, RequestID: c.db.NewRequestID()}, new(api.IndexInfo))
 }
 
@@ -239,12 +237,12 @@ func (c *Collection) ExpireIndex(ctx context.Context, name string, after time.Du
 	if after < 0 || after%time.Second != 0 {
 		return refused(api.CodeBadIndex, "expire index", c.name, "", "documents expire after whole seconds, not %v", after)
 	}
-	return c.changeIndex(ctx, "expire index", api.KindChangeIndex,
+	return c.change(ctx, "expire index", api.KindChangeIndex,
 		&api.ChangeIndexRequest{Collection: c.name, Name: name, Change: api.ExpireIndex, After: uint64(after / time.Second), RequestID: c.db.NewRequestID()}, new(api.IndexInfo))
 }
 
-// changeIndex is a request that is done once, however often it has to be sent.
-func (c *Collection) changeIndex(ctx context.Context, op string, kind api.Kind, ask, answer api.Message) error {
+// change sends a change of the catalog. It is done once, however often it has to be sent.
+func (c *Collection) change(ctx context.Context, op string, kind api.Kind, ask, answer api.Message) error {
 	ctx, cancel := c.db.bound(ctx)
 	defer cancel()
 	if err := decisive(c.db.c.Do(ctx, kind, route.Write, &control{ask: ask, answer: answer})); err != nil {
@@ -309,8 +307,7 @@ func (c *Collection) AwaitIndex(ctx context.Context, name string) error {
 		select {
 		case <-ctx.Done():
 			e := refused(api.CodeTimeout, "await index", c.name, "", "%s is still building (the build continues; wait again)", name)
-			e.causes = []error{ctx.Err()}
-			return e
+			return e.causedBy(ctx.Err())
 		case <-time.After(pause):
 		}
 	}

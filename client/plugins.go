@@ -139,7 +139,7 @@ func (db *DB) call(ctx context.Context, req api.CallRequest, input, result any) 
 			break
 		}
 		// If no attempt was lost, an expired ID only means that the client's clock was behind.
-		if f, ok := errors.AsType[*route.Failure](err); !ok || !f.Final() || f.Refusal.Code != api.CodeOutcomeExpired || newIDs == session.MaxNewIDs {
+		if !expired(err) || newIDs == session.MaxNewIDs {
 			return ofFailure(err, "call", "", "")
 		}
 	}

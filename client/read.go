@@ -425,16 +425,12 @@ func each(n int, f func(int) error) error {
 	}
 	var (
 		wg    sync.WaitGroup
-		mu    sync.Mutex
+		once  sync.Once
 		first error
 	)
 	note := func(err error) {
 		if err != nil {
-			mu.Lock()
-			if first == nil {
-				first = err
-			}
-			mu.Unlock()
+			once.Do(func() { first = err })
 		}
 	}
 	slots := make(chan struct{}, parallel)

@@ -140,8 +140,7 @@ func (c *Collection) AwaitReference(ctx context.Context, field string) error {
 		select {
 		case <-ctx.Done():
 			e := refused(api.CodeTimeout, op, c.name, "", "the reference of %s is still being checked (the check continues; wait again)", field)
-			e.causes = []error{ctx.Err()}
-			return e
+			return e.causedBy(ctx.Err())
 		case <-time.After(pause):
 		}
 	}

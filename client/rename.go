@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/client/route"
 )
 
 // RenameCollection gives a collection another name, in a time that does not depend on its size. Its
@@ -39,11 +38,10 @@ type DroppedCollection struct {
 
 // DroppedCollections lists the collections that can be undropped, in the order of their drops.
 func (db *DB) DroppedCollections(ctx context.Context) ([]DroppedCollection, error) {
-	ctx, cancel := db.bound(ctx)
-	defer cancel()
 	var reply api.DescribeReply
-	if err := db.c.Do(ctx, api.KindDescribe, route.Read, &control{ask: &api.DescribeRequest{Dropped: true}, answer: &reply}); err != nil {
-		return nil, ofFailure(err, "dropped collections", "", "")
+	err := db.control(ctx, "dropped collections", api.KindDescribe, &api.DescribeRequest{Dropped: true}, &reply)
+	if err != nil {
+		return nil, err
 	}
 	var all []DroppedCollection
 	for _, d := range reply.Descriptors {

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/client/route"
 )
 
 // View is a pipeline with a name. Queries and pipelines read it like a collection; writes are rejected.
@@ -110,13 +109,9 @@ func (db *DB) AlterCollection(ctx context.Context, name string, c CollectionChan
 
 // alter changes the catalog once, however often the request has to be sent.
 func (db *DB) alter(ctx context.Context, op string, req api.AlterRequest) (d api.Descriptor, err error) {
-	ctx, cancel := db.bound(ctx)
-	defer cancel()
 	if req.RequestID == (RequestID{}) {
 		req.RequestID = db.NewRequestID()
 	}
-	if err := decisive(db.c.Do(ctx, api.KindAlter, route.Write, &control{ask: &req, answer: &d})); err != nil {
-		return d, ofFailure(err, op, req.Name, "")
-	}
-	return d, nil
+	err = db.Collection(req.Name).change(ctx, op, api.KindAlter, &req, &d)
+	return d, err
 }

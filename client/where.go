@@ -139,9 +139,7 @@ func (c *Collection) filterWrite(op string, filter, update any, r *reading) (w *
 		w.Query.ArrayFilters, err = encode(r.arrayFilters)
 	}
 	if err != nil {
-		e := refused(api.CodeBadUpdate, op, c.name, "", "%v", err)
-		e.causes = []error{err}
-		return nil, e
+		return nil, refused(api.CodeBadUpdate, op, c.name, "", "%v", err).causedBy(err)
 	}
 	c.db.checkSorts(update, w.Query.Update)
 	return w, nil
