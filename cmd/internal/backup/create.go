@@ -19,7 +19,7 @@ import (
 	"github.com/impossibledb/idb/router/engine/jobs"
 )
 
-// Source is the cluster that is copied. *client.DB is one (ClusterSource).
+// Source is the cluster that is copied. Cluster implements it.
 type Source interface {
 	// Cluster is the cluster's ID, and that of its last majority recovery; empty: there was none.
 	Cluster(ctx context.Context) (id, recovery string, err error)

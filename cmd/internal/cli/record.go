@@ -174,9 +174,9 @@ func (a *app) replay(c *cli.Context) error {
 			fmt.Fprintf(a.out, "%d  %s %s: %s\n", d.Number, d.Kind, d.Collection, d.What)
 		}
 		if save := c.String("save"); save != "" {
-			end, err := a.saveReplay(save, t, &o)
-			if err != nil {
-				return err
+			end, failed := a.saveReplay(save, t, &o)
+			if failed != nil {
+				return failed
 			}
 			defer func(began time.Time) { err = errors.Join(err, end(time.Since(began))) }(time.Now())
 		}

@@ -311,7 +311,7 @@ func verifyLine(p verify.Progress, of time.Duration) string {
 	line := fmt.Sprintf("verify  %v of %v  %-11s  %s operations  %s/s  %s unknown", p.Worked.Truncate(time.Second), of, p.Phase,
 		display.Thousands(p.Counts.Answered), display.Thousands(int64(rate)), display.Thousands(p.Counts.Unknown))
 	if p.Findings > 0 {
-		line += "  " + strings.ToUpper(display.Plural(p.Findings, "anomaly found"))
+		line += "  ANOMALIES FOUND: " + display.Thousands(int64(p.Findings))
 	}
 	if p.Fault != "" {
 		line += "  " + p.Fault
