@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -138,15 +139,6 @@ var errorTable = []errorRow{
 	{api.CodeModelBadReply, "ModelBadReply", "The language model's reply is malformed or too large, or has no valid read-only pipeline. Nothing was changed.", "Rephrase the question, or use a more capable model."},
 }
 
-func rowOf(c api.Code) (errorRow, bool) {
-	for _, row := range errorTable {
-		if row.code == c {
-			return row, true
-		}
-	}
-	return errorRow{}, false
-}
-
 // Subject is the object of an error: "users/u17", "users", or nothing.
 type Subject struct{ Collection, ID string }
 
@@ -248,11 +240,11 @@ func (r *Router) Describe(e *api.Error, s Subject, detail string) *api.Error {
 	case api.CodeCollectionNotFound:
 		described.Message = fmt.Sprintf("collection %s no longer exists", s.Collection)
 	default:
-		row, ok := rowOf(e.Code)
-		if !ok {
-			row.what = fmt.Sprintf("Rejected with code %d.", e.Code)
+		if i := slices.IndexFunc(errorTable, func(row errorRow) bool { return row.code == e.Code }); i >= 0 {
+			described.Message = fmt.Sprintf("%s: %s", s, sentence(errorTable[i].what))
+		} else {
+			described.Message = fmt.Sprintf("%s: rejected with code %d", s, e.Code)
 		}
-		described.Message = fmt.Sprintf("%s: %s", s, sentence(row.what))
 	}
 	if detail != "" {
 		described.Message = fmt.Sprintf("%s: %s", s, detail)

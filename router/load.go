@@ -170,12 +170,9 @@ func (r *Router) Load() *balance.Report {
 	sizes := map[placement.PartitionID]fsm.PartitionSize{}
 	for i := range v.Groups {
 		id := v.Groups[i].ID
-		g, ok := r.Opts.Groups.Group(id)
+		leader, _ := r.Locate(v, id, 0) // nil unless this node leads the group
+		machine, ok := MachineOf(leader)
 		if !ok {
-			continue
-		}
-		machine, has := MachineOf(g)
-		if leader, _, known := g.Leader(); !known || leader != r.Opts.Self || !has {
 			continue
 		}
 		for p, s := range machine.PartitionSizes() {

@@ -137,6 +137,16 @@ func (r *Router) RefreshFor(ctx context.Context, e *api.Error) {
 	}
 }
 
+// TrySend sends on a channel unless that would block, and reports whether it has sent.
+func TrySend(c chan<- struct{}) bool {
+	select {
+	case c <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
 // Turn is a mutex whose callers can give up. A simulated clock also advances while a goroutine waits for it.
 type Turn chan struct{}
 

@@ -77,21 +77,11 @@ func (o Options) withDefaults() Options {
 	if o.Running == nil {
 		o.Running = running.New(string(o.Self))
 	}
-	if o.RetryTimeout <= 0 {
-		o.RetryTimeout = 10 * time.Second
-	}
-	if o.AttemptTimeout <= 0 {
-		o.AttemptTimeout = 2 * time.Second
-	}
-	if o.StatusTimeout <= 0 {
-		o.StatusTimeout = time.Second
-	}
-	if o.ScanChunk <= 0 {
-		o.ScanChunk = 256 << 10
-	}
-	if o.ResponseMemory <= 0 {
-		o.ResponseMemory = 64 << 20
-	}
+	o.RetryTimeout = cmp.Or(max(o.RetryTimeout, 0), 10*time.Second)
+	o.AttemptTimeout = cmp.Or(max(o.AttemptTimeout, 0), 2*time.Second)
+	o.StatusTimeout = cmp.Or(max(o.StatusTimeout, 0), time.Second)
+	o.ScanChunk = cmp.Or(max(o.ScanChunk, 0), 256<<10)
+	o.ResponseMemory = cmp.Or(max(o.ResponseMemory, 0), 64<<20)
 	// The largest request must fit the budget.
 	o.ResponseMemory = max(o.ResponseMemory, HistoryBytes+int64(cmp.Or(o.MaxDocument, api.MaxDocumentBytes)))
 	return o

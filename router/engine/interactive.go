@@ -66,14 +66,7 @@ type Interactive struct {
 func (t *Interactive) lock()   { t.busy <- struct{}{} }
 func (t *Interactive) unlock() { <-t.busy }
 
-func (t *Interactive) tryLock() bool {
-	select {
-	case t.busy <- struct{}{}:
-		return true
-	default:
-		return false
-	}
-}
+func (t *Interactive) tryLock() bool { return router.TrySend(t.busy) }
 
 // Tx returns the transaction, for reads. Writes go through BatchOptions.Tx.
 func (t *Interactive) Tx() *session.Tx { return t.tx }

@@ -440,9 +440,7 @@ func (c *checkExecution) collectFindings(ctx context.Context, k fsm.Mark) (all [
 		missed := index == 0
 		if !missed {
 			c.r.Parallel(len(all), func(i int) { all[i] = c.fetch(ctx, c.group.Replicas[i], k.ID, index) })
-			for _, a := range all {
-				missed = missed || a.missed
-			}
+			missed = slices.ContainsFunc(all, func(a *replicaFindings) bool { return a.missed })
 		}
 		if !missed {
 			return all, nil

@@ -119,12 +119,7 @@ func (r *Reconciler) Close() {
 }
 
 // Kick asks for a look now: a leadership changed. It never blocks.
-func (r *Reconciler) Kick() {
-	select {
-	case r.kick <- struct{}{}:
-	default:
-	}
-}
+func (r *Reconciler) Kick() { router.TrySend(r.kick) }
 
 // stepRoundTrips allows for a step that proposes to a shard group and to the placement group, behind other entries.
 const stepRoundTrips = 10

@@ -14,6 +14,7 @@ import (
 
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // This file plans how a cluster goes on after most replicas of some groups were lost for
@@ -196,13 +197,8 @@ func (p *RecoveryPlan) group(g placement.GroupID, reports []*Report, lost []plac
 // compare puts the replica first that has more of its group's history. The rule is
 // Raft's: whoever has the later entry has all that was acknowledged before.
 func (r *ReplicaReport) compare(o *ReplicaReport) int {
-	if r.Whole != o.Whole {
-		if r.Whole {
-			return -1
-		}
-		return 1
-	}
-	return cmp.Or(cmp.Compare(o.Term, r.Term), cmp.Compare(o.Index, r.Index))
+	whole := cmp.Compare(router.BoolByte(o.Whole), router.BoolByte(r.Whole))
+	return cmp.Or(whole, cmp.Compare(o.Term, r.Term), cmp.Compare(o.Index, r.Index))
 }
 
 // Recovery is what the cluster keeps of the plan.

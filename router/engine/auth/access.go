@@ -129,10 +129,7 @@ func requirements(n api.Need, req api.Message) (all []requirement, known bool) {
 	}
 	on, ok := collectionOf(req)
 	all = []requirement{{n.Rights, on}}
-	if restores(req) {
-		all = append(all, requirement{api.RightManage, on}) // it sets system fields
-	}
-	if q, ok := req.(*api.WriteRequest); ok && bypasses(q.Items) {
+	if isPrivilegedWrite(req) {
 		all = append(all, requirement{api.RightManage, on})
 	}
 	if returnsDocuments(req) {
@@ -157,11 +154,13 @@ func renameRequirements(q *api.AlterRequest) []requirement {
 	return all
 }
 
-// restores reports whether a request writes documents with the creation time that a backup has.
-func restores(req api.Message) bool {
+// isPrivilegedWrite reports whether a request skips the schema, or sets the creation time that a backup has.
+func isPrivilegedWrite(req api.Message) bool {
 	q, ok := req.(*api.WriteRequest)
-	return ok && slices.ContainsFunc(q.Items, func(it api.WriteItem) bool { return it.RestoreCreatedAt != 0 })
+	return ok && slices.ContainsFunc(q.Items, isPrivileged)
 }
+
+func isPrivileged(it api.WriteItem) bool { return it.BypassValidation || it.RestoreCreatedAt != 0 }
 
 // bypasses reports whether a write skips the collection's schema.
 func bypasses(items []api.WriteItem) bool {
@@ -234,10 +233,7 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 	}
 	c := caller
 	on, simple := collectionOf(req)
-	simple = simple && !returnsDocuments(req) && !restores(req) // it needs one permission
-	if q, ok := req.(*api.WriteRequest); ok && bypasses(q.Items) {
-		simple = false
-	}
+	simple = simple && !returnsDocuments(req) && !isPrivilegedWrite(req) // it needs one permission
 	if last := c.cacheFor(want.Rights).Load(); simple && last != nil && last.view == v && last.rights == want.Rights && last.on == on {
 		return nil
 	}

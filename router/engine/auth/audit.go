@@ -395,7 +395,7 @@ func (r *Authorizer) RecordRejectedWrite(caller *Principal, collection, id, acti
 
 // recordBypass records writes that skip the schema of a collection, whether or not it is audited.
 func (r *Authorizer) recordBypass(caller *Principal, collection string, items []api.WriteItem) {
-	if caller == nil || !slices.ContainsFunc(items, func(it api.WriteItem) bool { return it.BypassValidation || it.RestoreCreatedAt != 0 }) {
+	if caller == nil || !slices.ContainsFunc(items, isPrivileged) {
 		return
 	}
 	// This node may not know of the schema yet, so only a restore depends on it.

@@ -67,10 +67,7 @@ func (e *events) note(r audit.Record, spawn func(func(context.Context)) bool) {
 	if !e.running {
 		e.running = spawn(e.run)
 	}
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
+	router.TrySend(e.wake)
 }
 
 // run sends events until there are none.
@@ -92,15 +89,12 @@ func (e *events) run(ctx context.Context) {
 		if next == 0 && e.done() {
 			return
 		}
-		t := time.NewTimer(next)
 		select {
-		case <-t.C:
+		case <-time.After(next):
 		case <-e.wake:
 		case <-ctx.Done():
-			t.Stop()
 			return
 		}
-		t.Stop()
 	}
 }
 

@@ -262,15 +262,10 @@ func localChanges(ctx context.Context, g router.Group, q *changesRequest) (*chan
 	if err != nil {
 		return nil, err
 	}
-	kept := page.Changes[:0]
-	for _, c := range page.Changes {
-		matches, err := q.apply(ctx, &c)
-		if err != nil {
-			return nil, err
-		}
-		if matches {
-			kept = append(kept, c)
-		}
+	var everything visibility // the gateway applies access policies
+	kept, err := everything.selectChanges(ctx, page.Changes, &q.selection)
+	if err != nil {
+		return nil, err
 	}
 	clear(page.Changes[len(kept):])
 	page.Changes = kept

@@ -36,14 +36,8 @@ func (q *changesRequest) AppendPeer(b []byte) []byte {
 	}
 	b = binary.BigEndian.AppendUint64(field.AppendBytes(b, encodePosition(q.From)), uint64(q.To))
 	b = append(binary.AppendUvarint(binary.AppendUvarint(b, uint64(q.Limit)), uint64(q.MaxBytes)), router.BoolByte(q.NoBody), router.BoolByte(q.Before), router.BoolByte(q.noBody), router.BoolByte(q.noBefore))
-	b = binary.AppendUvarint(b, uint64(len(q.Partitions)))
-	for _, p := range q.Partitions {
-		b = binary.AppendUvarint(b, uint64(p))
-	}
-	b = binary.AppendUvarint(append(b, router.BoolByte(q.Of != nil)), uint64(len(q.Of)))
-	for _, c := range q.Of {
-		b = binary.AppendUvarint(b, uint64(c))
-	}
+	b = appendIDs(b, q.Partitions)
+	b = appendIDs(append(b, router.BoolByte(q.Of != nil)), q.Of)
 	return field.AppendBytes(b, q.match)
 }
 
@@ -53,10 +47,7 @@ func (q *changesRequest) DecodePeer(body []byte) error {
 	readPosition(&d, &q.From)
 	q.To, q.Limit, q.MaxBytes = d.Time(), int(min(d.Uvarint(), api.MaxItems)), int(min(d.Uvarint(), maxChangeBytes))
 	q.NoBody, q.Before, q.noBody, q.noBefore = d.U8() == 1, d.U8() == 1, d.U8() == 1, d.U8() == 1
-	q.Partitions = make([]placement.PartitionID, d.Count(1, placement.MaxPartitions)) // never nil, which would mean all
-	for i := range q.Partitions {
-		q.Partitions[i] = placement.PartitionID(d.Uvarint32())
-	}
+	q.Partitions = readIDs[placement.PartitionID](&d, placement.MaxPartitions) // never nil, which would mean all
 	if some, of := d.U8() == 1, make([]placement.CollectionID, d.Count(1, len(d.B))); some {
 		for i := range of {
 			of[i] = placement.CollectionID(d.Uvarint32())
@@ -65,6 +56,24 @@ func (q *changesRequest) DecodePeer(body []byte) error {
 	}
 	q.match = d.Bytes(len(d.B))
 	return d.End()
+}
+
+// appendIDs appends the number of IDs, and then each one, as uvarints.
+func appendIDs[ID ~uint32](b []byte, ids []ID) []byte {
+	b = binary.AppendUvarint(b, uint64(len(ids)))
+	for _, id := range ids {
+		b = binary.AppendUvarint(b, uint64(id))
+	}
+	return b
+}
+
+// readIDs reads a list that appendIDs has written. The result is never nil.
+func readIDs[ID ~uint32](d *txn.Reader, limit int) []ID {
+	ids := make([]ID, d.Count(1, limit))
+	for i := range ids {
+		ids[i] = ID(d.Uvarint32())
+	}
+	return ids
 }
 
 func readPosition(d *txn.Reader, p *fsm.ChangePosition) {

@@ -378,9 +378,6 @@ func (w *watch) pages(ctx context.Context, v *placement.View, of *followedSet, f
 	pages, e := w.r.groupChanges(ctx, v, &q, w.subj)
 	w.cost.Groups = uint32(n)
 	for _, p := range pages {
-		if p == nil {
-			continue
-		}
 		w.cost.Keys += p.Rows
 		w.cost.Docs += uint64(len(p.Changes))
 		if of.renames != nil {
@@ -459,8 +456,7 @@ func (r *Reader) awaitChanged(ctx context.Context, v *placement.View, of []place
 	ctx, cancel := context.WithTimeout(ctx, round+r.Opts.AttemptTimeout)
 	defer cancel()
 	wake := make(chan struct{}, 1)
-	over := time.NewTimer(round)
-	defer over.Stop()
+	over := time.After(round)
 	remote := map[placement.NodeID][]placement.GroupID{}
 	lost := false
 	for i := range v.Groups {
@@ -485,14 +481,14 @@ func (r *Reader) awaitChanged(ctx context.Context, v *placement.View, of []place
 				for _, id := range groups {
 					r.NoteLeaderError(id, err)
 				}
-				signal(failed)
+				router.TrySend(failed)
 			case changed:
-				signal(wake)
+				router.TrySend(wake)
 			}
 		})
 	}
 	if lost {
-		signal(failed)
+		router.TrySend(failed)
 	}
 	for {
 		news := r.Opts.Placement.Changed()
@@ -506,18 +502,11 @@ func (r *Reader) awaitChanged(ctx context.Context, v *placement.View, of []place
 			router.Pause(ctx, min(round, 50*time.Millisecond))
 			return true
 		case <-news:
-		case <-over.C:
+		case <-over:
 			return false
 		case <-ctx.Done():
 			return false
 		}
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 
@@ -530,14 +519,7 @@ func signal(c chan<- struct{}) {
 //	version u8 = 1 | changed u8 | clock u64 |
 func (r *Reader) pollChanged(ctx context.Context, node placement.NodeID, groups []placement.GroupID, of []placement.CollectionID, after hlc.Timestamp, round time.Duration) (bool, error) {
 	b := binary.AppendUvarint(binary.BigEndian.AppendUint64([]byte{router.PeerVersion}, uint64(after)), uint64(round.Milliseconds()))
-	b = binary.AppendUvarint(b, uint64(len(groups)))
-	for _, id := range groups {
-		b = binary.AppendUvarint(b, uint64(id))
-	}
-	b = binary.AppendUvarint(b, uint64(len(of)))
-	for _, c := range of {
-		b = binary.AppendUvarint(b, uint64(c))
-	}
+	b = appendIDs(appendIDs(b, groups), of)
 	response, err := r.Opts.Peers.Call(ctx, node, api.KindGroupChanged, b)
 	if err != nil {
 		return false, err
@@ -555,14 +537,8 @@ func (r *Reader) pollChanged(ctx context.Context, node placement.NodeID, groups 
 func (r *Reader) serveChanged(ctx context.Context, body []byte) ([]byte, error) {
 	d := router.ReadPeer(body)
 	after, round := d.Time(), time.Duration(min(d.Uvarint(), uint64(maxWatch.Milliseconds())))*time.Millisecond
-	groups := make([]placement.GroupID, d.Count(1, placement.MaxPartitions))
-	for i := range groups {
-		groups[i] = placement.GroupID(d.Uvarint32())
-	}
-	of := make([]placement.CollectionID, d.Count(1, len(d.B)))
-	for i := range of {
-		of[i] = placement.CollectionID(d.Uvarint32())
-	}
+	groups := readIDs[placement.GroupID](&d, placement.MaxPartitions)
+	of := readIDs[placement.CollectionID](&d, len(d.B))
 	if e := router.Malformed(d.End(), "question whether something has changed"); e != nil {
 		return nil, e
 	}
@@ -574,13 +550,11 @@ func (r *Reader) serveChanged(ctx context.Context, body []byte) ([]byte, error) 
 		}
 		defer g.NotifyChanged(of, after, wake)()
 	}
-	over := time.NewTimer(round)
-	defer over.Stop()
 	changed := false
 	select {
 	case <-wake:
 		changed = true
-	case <-over.C:
+	case <-time.After(round):
 	case <-ctx.Done():
 	}
 	return binary.BigEndian.AppendUint64([]byte{router.PeerVersion, router.BoolByte(changed)}, uint64(r.Opts.Clock.Last())), nil

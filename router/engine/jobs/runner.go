@@ -110,12 +110,7 @@ func (r *Runner) Register(name string, list func(*placement.View) []Job) {
 }
 
 // Wake makes the runner list its jobs again. It does not block.
-func (r *Runner) Wake() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
-}
+func (r *Runner) Wake() { router.TrySend(r.wake) }
 
 // Run runs this node's tasks until ctx ends, and waits for them.
 func (r *Runner) Run(ctx context.Context) {
@@ -189,12 +184,8 @@ func (r *Runner) leads(id placement.GroupID) bool {
 	if id == 0 {
 		return r.LeadsCluster != nil && r.LeadsCluster()
 	}
-	g, ok := r.router.Opts.Groups.Group(id)
-	if !ok {
-		return false
-	}
-	leader, _, known := g.Leader()
-	return known && leader == r.router.Opts.Self
+	local, _ := r.router.Locate(r.router.Opts.Placement.View(), id, 0)
+	return local != nil
 }
 
 // execute takes the steps of a task until it is done or ctx ends.

@@ -60,7 +60,7 @@ func (s *set) close() {
 // markLocked notes that a subscription may have changed, and reports whether that wakes the set.
 func (s *set) markLocked(sub *subscription) bool {
 	s.changed[sub] = struct{}{}
-	return signal(s.wake)
+	return router.TrySend(s.wake)
 }
 
 // next serves a request. After an error the set must be closed.

@@ -114,7 +114,7 @@ func (c *Sets) Interrupt(req *api.LiveInterruptRequest) {
 	if s := c.byID[req.Set]; s != nil && req.Close {
 		c.endLocked(s)
 	} else if s != nil {
-		signal(s.interrupt)
+		router.TrySend(s.interrupt)
 	}
 }
 
@@ -132,18 +132,9 @@ func (c *Sets) Close() {
 func (c *Sets) endLocked(s *set) {
 	delete(c.byID, s.id)
 	if s.busy {
-		signal(s.interrupt)
+		router.TrySend(s.interrupt)
 		return
 	}
 	s.expiry.Stop()
 	s.close()
-}
-
-func signal(c chan<- struct{}) bool {
-	select {
-	case c <- struct{}{}:
-		return true
-	default:
-		return false
-	}
 }

@@ -72,13 +72,10 @@ func (r *Tasks) ProposeMoveSteps(ctx context.Context, group placement.GroupID, c
 
 func (r *Tasks) callMove(ctx context.Context, group placement.GroupID, what uint8, commands []fsm.Command) error {
 	a, e := r.moveCall.Do(ctx, r.Opts.Placement.View(), router.Subject{}, &moveRequest{group, what, commands})
-	switch {
-	case e != nil:
+	if e != nil {
 		return e
-	case a.rejection != nil:
-		return a.rejection
 	}
-	return nil
+	return router.AsError(a.rejection)
 }
 
 // Holdings returns the partitions that a group has, according to its leader.
