@@ -22,21 +22,10 @@ func readBucket(p *parser, spec doc.Raw) (stage, error) {
 	}
 	var by, bounds, other, output doc.Raw
 	err := readOptions(spec, 40197, map[string]func(doc.Raw) error{
-		"groupBy": func(v doc.Raw) error { by = v; return checkBy(v, 40202) },
-		"boundaries": func(v doc.Raw) (err error) {
-			bounds, err = p.boundaries(v)
-			return err
-		},
-		"default": func(v doc.Raw) (err error) {
-			other, err = p.constant(v, 40195)
-			return err
-		},
-		"output": func(v doc.Raw) error {
-			if output = v; v.Kind() != doc.KindMap {
-				return bad(40196, "output is a document of accumulators, not %s", show(v))
-			}
-			return nil
-		},
+		"groupBy":    func(v doc.Raw) error { by = v; return checkBy(v, 40202) },
+		"boundaries": keepParsed(&bounds, p.boundaries),
+		"default":    keepParsed(&other, func(v doc.Raw) (doc.Raw, error) { return p.constant(v, 40195) }),
+		"output":     keepKind(&output, doc.KindMap, 40196, "output is a document of accumulators"),
 	})
 	if err != nil {
 		return nil, err
@@ -163,12 +152,7 @@ func readBucketAuto(p *parser, spec doc.Raw) (stage, error) {
 			b.buckets = n
 			return nil
 		},
-		"output": func(v doc.Raw) error {
-			if output = v; v.Kind() != doc.KindMap {
-				return bad(40244, "output is a document of accumulators, not %s", show(v))
-			}
-			return nil
-		},
+		"output": keepKind(&output, doc.KindMap, 40244, "output is a document of accumulators"),
 		"granularity": func(v doc.Raw) error {
 			name, ok := v.Str()
 			if !ok {
@@ -200,16 +184,19 @@ func readBucketAuto(p *parser, spec doc.Raw) (stage, error) {
 		return nil, err
 	}
 	return func(env *Env, from Source) Source {
-		return &buckets{of: b, from: from, sorter: sorter{memory: stageMemory{env: env}}}
+		s := &buckets{of: b}
+		s.sorted = sortedByKey(env, &each{from, s.withValue}, func(_ context.Context, d doc.Raw) ([]byte, error) {
+			return doc.AppendOrderedKey(nil, valueAt(d, []string{"v"})), nil
+		})
+		return s
 	}, nil
 }
 
 // buckets puts documents in order, and then into buckets of about equal size.
 type buckets struct {
+	*sorted
 	of     *autoBucket
-	from   Source
-	sorter sorter
-	ready  bool
+	begun  bool
 	count  int64
 	number int64 // of the next bucket
 	next   bucketed
@@ -220,8 +207,9 @@ type buckets struct {
 type bucketed struct{ value, doc doc.Raw }
 
 func (b *buckets) Next(ctx context.Context) (doc.Raw, error) {
-	if !b.ready {
-		if err := b.gather(ctx); err != nil {
+	if !b.begun {
+		b.begun = true
+		if err := b.advance(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -232,53 +220,34 @@ func (b *buckets) Next(ctx context.Context) (doc.Raw, error) {
 	return b.fill(ctx)
 }
 
-func (b *buckets) gather(ctx context.Context) error {
-	for {
-		d, err := b.from.Next(ctx)
-		if err != nil {
-			return err
-		}
-		if d == nil {
-			break
-		}
-		v, err := b.of.by.EvalContext(ctx, d, doc.Meta{})
-		if err != nil {
-			return err
-		}
-		if v == nil {
-			v = doc.AppendNull(nil)
-		}
-		if b.of.series != nil {
-			switch f := floatOf(v); {
-			case !isNumber(v):
-				return failed(40258, "with a granularity groupBy must be a number, not %s", show(v))
-			case f != f:
-				return failed(40259, "with a granularity groupBy cannot be NaN")
-			case f < 0:
-				return failed(40260, "with a granularity groupBy cannot be below 0, as %s", show(v))
-			}
-		}
-		b.count++
-		if err := b.sorter.add(doc.AppendOrderedKey(nil, v), object("v", v, "d", bytes.Clone(d))); err != nil {
-			return err
+// withValue counts a document, and returns it as d beside the value v by which it is sorted.
+func (b *buckets) withValue(ctx context.Context, d doc.Raw) (doc.Raw, error) {
+	v, err := b.of.by.EvalContext(ctx, d, doc.Meta{})
+	if err != nil {
+		return nil, err
+	}
+	if v == nil {
+		v = doc.AppendNull(nil)
+	}
+	if b.of.series != nil {
+		switch f := floatOf(v); {
+		case !isNumber(v):
+			return nil, failed(40258, "with a granularity groupBy must be a number, not %s", show(v))
+		case f != f:
+			return nil, failed(40259, "with a granularity groupBy cannot be NaN")
+		case f < 0:
+			return nil, failed(40260, "with a granularity groupBy cannot be below 0, as %s", show(v))
 		}
 	}
-	b.from.Close()
-	b.ready = true
-	if err := b.sorter.sort(); err != nil {
-		return err
-	}
-	return b.advance()
+	b.count++
+	return object("v", v, "d", d), nil
 }
 
-func (b *buckets) advance() error {
-	x, ok, err := b.sorter.next()
-	b.next = bucketed{}
-	if ok {
-		whole := doc.Raw(bytes.Clone(x.doc))
-		b.next.value, _ = doc.Field(whole, "v")
-		b.next.doc, _ = doc.Field(whole, "d")
-	}
+func (b *buckets) advance(ctx context.Context) error {
+	x, err := b.item(ctx)
+	whole := doc.Raw(bytes.Clone(x.doc))
+	b.next.value, _ = doc.Field(whole, "v")
+	b.next.doc, _ = doc.Field(whole, "d")
 	return err
 }
 
@@ -294,7 +263,7 @@ func (b *buckets) fill(ctx context.Context) (doc.Raw, error) {
 		if err := cmp.Or(groups.AddContext(ctx, b.next.doc, doc.Meta{}), memory.reserve(groups.Size()), ctx.Err()); err != nil {
 			return err
 		}
-		return b.advance()
+		return b.advance(ctx)
 	}
 	for n := int64(0); b.next.value != nil && (n < size || b.number == b.of.buckets); n++ {
 		if err := take(); err != nil {
@@ -326,12 +295,9 @@ func (b *buckets) fill(ctx context.Context) (doc.Raw, error) {
 	return setPath(groups.Result(0), []string{doc.FieldID}, object("min", least, "max", upper)), nil
 }
 
-func (b *buckets) Held(lean bool) int { return b.from.Held(lean) + b.sorter.held(lean) }
-
 func (b *buckets) Close() {
-	b.from.Close()
-	b.sorter.close()
-	b.ready, b.next = true, bucketed{}
+	b.sorted.Close()
+	b.begun, b.next = true, bucketed{}
 }
 
 // series are preferred numbers from 1 up to 10, in order; those of other magnitudes follow.
@@ -354,42 +320,26 @@ func seriesOf(name string) series {
 		return out
 	}
 	e24 := series{1.0, 1.1, 1.2, 1.3, 1.5, 1.6, 1.8, 2.0, 2.2, 2.4, 2.7, 3.0, 3.3, 3.6, 3.9, 4.3, 4.7, 5.1, 5.6, 6.2, 6.8, 7.5, 8.2, 9.1}
-	e192 := func() (out series) { // IEC 60063
-		for i := range 192 {
-			out = append(out, math.Round(100*math.Pow(10, float64(i)/192))/100)
-		}
-		out[185] = 9.20
-		return out
+	e192 := make(series, 192) // IEC 60063
+	for i := range e192 {
+		e192[i] = math.Round(100*math.Pow(10, float64(i)/192)) / 100
 	}
-	switch name {
-	case "R5":
-		return series{1, 1.6, 2.5, 4, 6.3}
-	case "R10":
-		return every(renard, 8)
-	case "R20":
-		return every(renard, 4)
-	case "R40":
-		return every(renard, 2)
-	case "R80":
-		return renard
-	case "1-2-5":
-		return series{1, 2, 5}
-	case "E6":
-		return every(e24, 4)
-	case "E12":
-		return every(e24, 2)
-	case "E24":
-		return e24
-	case "E48":
-		return every(e192(), 4)
-	case "E96":
-		return every(e192(), 2)
-	case "E192":
-		return e192()
-	case "POWERSOF2":
-		return series{}
-	}
-	return nil
+	e192[185] = 9.20
+	return map[string]series{
+		"R5":        {1, 1.6, 2.5, 4, 6.3},
+		"R10":       every(renard, 8),
+		"R20":       every(renard, 4),
+		"R40":       every(renard, 2),
+		"R80":       renard,
+		"1-2-5":     {1, 2, 5},
+		"E6":        every(e24, 4),
+		"E12":       every(e24, 2),
+		"E24":       e24,
+		"E48":       every(e192, 4),
+		"E96":       every(e192, 2),
+		"E192":      e192,
+		"POWERSOF2": {},
+	}[name]
 }
 
 // above is the least preferred number above a value, below the greatest one below it. Zero

@@ -47,46 +47,30 @@ func readFacet(p *parser, spec doc.Raw) (stage, error) {
 		all = append(all, facet{name, one})
 	}
 	return func(env *Env, from Source) Source {
-		return &faceted{of: all, trace: env.Trace, input: &spool{from: from, memory: stageMemory{env: env}}}
+		input := &spool{Source: from, memory: stageMemory{env: env}}
+		return &once{input, func(ctx context.Context) (doc.Raw, error) { return runFacets(ctx, env, all, input) }}
 	}, nil
 }
 
-type faceted struct {
-	of    []facet
-	trace *Trace
-	input *spool
-	done  bool
-}
-
-func (f *faceted) Next(ctx context.Context) (doc.Raw, error) {
-	if f.done {
-		return nil, nil
-	}
-	f.done = true
-	if err := f.input.fill(ctx); err != nil {
+// runFacets returns the document with the results of all pipelines.
+func runFacets(ctx context.Context, env *Env, all []facet, input *spool) (doc.Raw, error) {
+	if err := input.fill(ctx); err != nil {
 		return nil, err
 	}
-	out := doc.AppendMapHead(nil, len(f.of))
-	if f.trace != nil {
-		f.trace.apart = true
+	out := doc.AppendMapHead(nil, len(all))
+	if env.Trace != nil {
+		env.Trace.apart = true
 	}
-	for i, one := range f.of {
-		t := f.trace.step(i, one.name)
-		results, err := gather(ctx, f.input.memory.env, t.watch(one.over(t, t.step(0, "").watch(f.input.open()))), len(out), maxFacets)
+	for i, one := range all {
+		t := env.Trace.step(i, one.name)
+		results, err := gather(ctx, env, t.watch(one.over(t, t.step(0, "").watch(input.open()))), len(out), maxFacets)
 		if err != nil {
 			return nil, err
 		}
 		out = append(doc.AppendString(out, one.name), results...)
 	}
-	f.Close()
+	input.Close()
 	return out, nil
-}
-
-func (f *faceted) Held(lean bool) int { return f.input.from.Held(lean) }
-
-func (f *faceted) Close() {
-	f.done = true
-	f.input.close()
 }
 
 // gather makes an array of all documents, and closes the source. Together with others it may have most
@@ -125,7 +109,7 @@ func gather(ctx context.Context, env *Env, from Source, some, most int) (doc.Raw
 
 // spool keeps documents to be read several times, in memory or in a file.
 type spool struct {
-	from   Source
+	Source // the input, which fill reads
 	memory stageMemory
 	docs   []doc.Raw
 	size   int
@@ -134,12 +118,12 @@ type spool struct {
 
 func (s *spool) fill(ctx context.Context) error {
 	for {
-		d, err := s.from.Next(ctx)
+		d, err := s.Source.Next(ctx)
 		if err != nil {
 			return err
 		}
 		if d == nil {
-			s.from.Close()
+			s.Source.Close()
 			return nil
 		}
 		if s.file == nil && s.memory.fits(s.size+len(d)+24) {
@@ -161,8 +145,8 @@ func (s *spool) fill(ctx context.Context) error {
 // open reads all documents from the first one on.
 func (s *spool) open() Source { return &spooled{of: s} }
 
-func (s *spool) close() {
-	s.from.Close()
+func (s *spool) Close() {
+	s.Source.Close()
 	s.memory.free()
 	if s.file != nil {
 		s.file.close()

@@ -37,10 +37,7 @@ func readFill(p *parser, spec doc.Raw) (stage, error) {
 	var by, sort, output doc.Raw
 	err := readOptions(spec, 40415, map[string]func(doc.Raw) error{
 		"partitionBy": keep(&by), "sortBy": keep(&sort), "output": keep(&output),
-		"partitionByFields": func(v doc.Raw) (err error) {
-			by, err = partitionBy(v)
-			return err
-		},
+		"partitionByFields": keepParsed(&by, partitionBy),
 	})
 	if err != nil {
 		return nil, err
@@ -111,14 +108,7 @@ func readDensify(p *parser, spec doc.Raw) (stage, error) {
 	d := &densifying{}
 	var ranged doc.Raw
 	err := readOptions(spec, 40415, map[string]func(doc.Raw) error{
-		"field": func(v doc.Raw) (err error) {
-			t, ok := v.Str()
-			if !ok {
-				return bad(14, "field is the name of a field, not %s", show(v))
-			}
-			d.field, err = fieldPath(t)
-			return err
-		},
+		"field": keepPath("field", &d.field, 14),
 		"partitionByFields": func(v doc.Raw) error {
 			by, err := partitionBy(v)
 			if err != nil || v.Len() == 0 {
@@ -168,7 +158,9 @@ func readDensify(p *parser, spec doc.Raw) (stage, error) {
 		return nil, err
 	}
 	return func(env *Env, from Source) Source {
-		return &dense{of: d, from: from, sorter: sorter{memory: stageMemory{env: env}}}
+		s := &dense{of: d}
+		s.sorted = sortedByKey(env, from, s.keyOf)
+		return s
 	}, nil
 }
 
@@ -189,12 +181,11 @@ func (d *densifying) next(v doc.Raw) (doc.Raw, error) {
 
 // dense gives the documents in order, and those that are missing between them.
 type dense struct {
-	of     *densifying
-	from   Source
-	sorter sorter
-	ready  bool
-	low    doc.Raw // of all values
-	high   doc.Raw
+	*sorted
+	of    *densifying
+	begun bool
+	low   doc.Raw // of all values
+	high  doc.Raw
 
 	part   []byte  // the partition's key; nil: none is open
 	fields doc.Raw // its fields
@@ -206,60 +197,44 @@ type dense struct {
 // maxMade is how many documents a $densify makes, as in MongoDB.
 const maxMade = 500_000
 
-func (s *dense) gather(ctx context.Context) error {
-	for {
-		d, err := s.from.Next(ctx)
+// keyOf returns a document's partition and value as its sort key, and notes the range of all values.
+func (s *dense) keyOf(ctx context.Context, d doc.Raw) ([]byte, error) {
+	part := []byte{}
+	if s.of.by != nil {
+		v, err := s.of.by.EvalContext(ctx, d, doc.Meta{})
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if d == nil {
-			break
-		}
-		part := []byte{}
-		if s.of.by != nil {
-			v, err := s.of.by.EvalContext(ctx, d, doc.Meta{})
-			if err != nil {
-				return err
-			}
-			part = s.of.keys.Append(part, v)
-		}
-		v := valueAt(d, s.of.field)
-		if !isNull(v) && !s.of.fits(v) {
-			return failed(5733201, "$densify steps from number to number, or with a unit from time to time, and not over %s", show(v))
-		}
-		if !isNull(v) && (s.low == nil || query.Compare(v, s.low) < 0) {
-			s.low = bytes.Clone(v)
-		}
-		if !isNull(v) && (s.high == nil || query.Compare(v, s.high) > 0) {
-			s.high = bytes.Clone(v)
-		}
-		key := append([]byte{byte(len(part) >> 24), byte(len(part) >> 16), byte(len(part) >> 8), byte(len(part))}, part...)
-		if err := s.sorter.add(s.of.keys.Append(key, v), bytes.Clone(d)); err != nil {
-			return err
-		}
+		part = s.of.keys.Append(part, v)
 	}
-	s.from.Close()
-	s.ready = true
-	if err := s.sorter.sort(); err != nil {
-		return err
+	v := valueAt(d, s.of.field)
+	if !isNull(v) && !s.of.fits(v) {
+		return nil, failed(5733201, "$densify steps from number to number, or with a unit from time to time, and not over %s", show(v))
 	}
-	err := s.advance()
-	if err == nil && s.next.doc == nil && s.of.by == nil {
-		s.begin(make([]byte, 4), nil) // no documents at all are a partition, too
+	if !isNull(v) && (s.low == nil || query.Compare(v, s.low) < 0) {
+		s.low = bytes.Clone(v)
 	}
-	return err
+	if !isNull(v) && (s.high == nil || query.Compare(v, s.high) > 0) {
+		s.high = bytes.Clone(v)
+	}
+	key := append([]byte{byte(len(part) >> 24), byte(len(part) >> 16), byte(len(part) >> 8), byte(len(part))}, part...)
+	return s.of.keys.Append(key, v), nil
 }
 
-func (s *dense) advance() error {
-	x, _, err := s.sorter.next()
+func (s *dense) advance(ctx context.Context) error {
+	x, err := s.item(ctx)
 	s.next = item{bytes.Clone(x.key), bytes.Clone(x.doc)}
 	return err
 }
 
 func (s *dense) Next(ctx context.Context) (doc.Raw, error) {
-	if !s.ready {
-		if err := s.gather(ctx); err != nil {
+	if !s.begun {
+		s.begun = true
+		if err := s.advance(ctx); err != nil {
 			return nil, err
+		}
+		if s.next.doc == nil && s.of.by == nil {
+			s.begin(make([]byte, 4), nil) // no documents at all are a partition, too
 		}
 	}
 	for {
@@ -295,7 +270,7 @@ func (s *dense) Next(ctx context.Context) (doc.Raw, error) {
 			continue
 		}
 		d := s.next.doc
-		return d, s.advance()
+		return d, s.advance(ctx)
 	}
 }
 
@@ -340,10 +315,7 @@ func (s *dense) make() (doc.Raw, error) {
 	return d, s.step()
 }
 
-func (s *dense) Held(lean bool) int { return s.from.Held(lean) + s.sorter.held(lean) }
-
 func (s *dense) Close() {
-	s.from.Close()
-	s.sorter.close()
-	s.ready, s.part, s.due, s.next = true, nil, nil, item{}
+	s.sorted.Close()
+	s.begun, s.part, s.due, s.next = true, nil, nil, item{}
 }

@@ -30,16 +30,7 @@ func readGraphLookup(p *parser, spec doc.Raw) (stage, error) {
 	}
 	g := &graph{most: -1, join: &joining{}}
 	var from doc.Raw
-	path := func(name string, to *[]string) func(doc.Raw) error {
-		return func(v doc.Raw) (err error) {
-			t, ok := v.Str()
-			if !ok {
-				return bad(40103, "%s is the name of a field, not %s", name, show(v))
-			}
-			*to, err = fieldPath(t)
-			return err
-		}
-	}
+	path := func(name string, to *[]string) func(doc.Raw) error { return keepPath(name, to, 40103) }
 	err := readOptions(spec, 40104, map[string]func(doc.Raw) error{
 		"from": keep(&from), "as": path("as", &g.as), "connectFromField": path("connectFromField", &g.from), "depthField": path("depthField", &g.depth),
 		"connectToField": func(v doc.Raw) error {

@@ -84,14 +84,16 @@ func changesID(name string, spec doc.Raw) bool {
 
 // Run returns what the stages make of a whole document. It returns nil for one that they filter out, and for nil.
 func (stages DocumentStages) Run(ctx context.Context, d doc.Raw) (doc.Raw, error) {
-	var from Source = &single{d}
+	from := Single(d)
 	for _, s := range stages {
 		from = s(new(Env), from)
 	}
 	return from.Next(ctx)
 }
 
-// single is a source of one document.
+// Single returns a source of one document, or of none for nil.
+func Single(d doc.Raw) Source { return &single{d} }
+
 type single struct{ d doc.Raw }
 
 func (s *single) Next(context.Context) (d doc.Raw, err error) {
@@ -99,5 +101,5 @@ func (s *single) Next(context.Context) (d doc.Raw, err error) {
 	return d, nil
 }
 
-func (s *single) Held(bool) int { return 0 }
-func (s *single) Close()        {}
+func (s *single) Held(bool) int { return len(s.d) }
+func (s *single) Close()        { s.d = nil }

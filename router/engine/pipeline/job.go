@@ -261,7 +261,7 @@ func (j *job) Merge(ctx context.Context, collection string, how *Merging, docs S
 			return err
 		}
 		j.target = m.pin
-		results := &sorted{from: docs, sorter: sorter{memory: stageMemory{env: j.env}}, key: how.key}
+		results := sortedByKey(j.env, docs, how.key)
 		defer results.Close()
 		x, err := j.skip(ctx, results)
 		for err == nil && !j.record.Done {

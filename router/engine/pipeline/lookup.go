@@ -53,16 +53,8 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 	spec = withoutNulls(spec)
 	err := readOptions(spec, 40415, map[string]func(doc.Raw) error{
 		"from": keep(&from), "as": text("as", &as, 14), "localField": text("localField", &local, 14), "foreignField": text("foreignField", &j.path, 14),
-		"let": func(v doc.Raw) (err error) {
-			j.let, err = readLet(v, p.env.Query)
-			return err
-		},
-		"pipeline": func(v doc.Raw) error {
-			if j.steps = v; v.Kind() != doc.KindArray {
-				return bad(14, "pipeline is an array of stages, not %s", show(v))
-			}
-			return nil
-		},
+		"let":      keepParsed(&j.let, p.readLet),
+		"pipeline": keepKind(&j.steps, doc.KindArray, 14, "pipeline is an array of stages"),
 	})
 	if err != nil {
 		return nil, err
@@ -155,7 +147,7 @@ func (e *Env) name(db, collection string) (string, error) {
 	return e.Collection(db, collection)
 }
 
-func readLet(v doc.Raw, o query.Options) ([]variable, error) {
+func (p *parser) readLet(v doc.Raw) ([]variable, error) {
 	if v.Kind() != doc.KindMap {
 		return nil, bad(14, "let is a document of variables, not %s", show(v))
 	}
@@ -172,7 +164,7 @@ func readLet(v doc.Raw, o query.Options) ([]variable, error) {
 				return nil, bad(9, "the name of a variable begins with a small letter and has letters, digits and _, and not as %q", name)
 			}
 		}
-		x, err := query.ParseExpression(it.Value(), o)
+		x, err := query.ParseExpression(it.Value(), p.env.Query)
 		if err != nil {
 			return nil, err
 		}

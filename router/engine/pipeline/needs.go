@@ -21,10 +21,8 @@ const maxNeeded = 500
 // needsOf reads stages up to one whose results have nothing but what it names, as $group.
 func needsOf(steps []doc.Raw, opts query.Options) (n needs) {
 	for _, step := range steps {
-		it := step.Iter()
-		it.Next()
-		spec := it.Value()
-		switch name := string(it.Key()); name {
+		spec := stageSpec(step)
+		switch stageName(step) {
 		case "$limit", "$skip", "$unset":
 		case "$match":
 			n.filter(spec)

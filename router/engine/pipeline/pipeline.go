@@ -290,9 +290,7 @@ func (p *parser) stage(step doc.Raw, last bool) (stage, error) {
 	if step.Len() != 1 {
 		return nil, bad(40323, "a stage is a document with one field, its name")
 	}
-	one := step.Iter()
-	one.Next()
-	name := string(one.Key())
+	name, spec := stageName(step), stageSpec(step)
 	r, ok := stages[name]
 	if !ok && p.facet && slices.Contains(reporting, name) {
 		return nil, bad(40600, "%s is not allowed within $facet", name)
@@ -324,9 +322,9 @@ func (p *parser) stage(step doc.Raw, last bool) (stage, error) {
 	if name == "$limit" || name == "$skip" {
 		p.sort = before
 	}
-	s, err := r.read(p, one.Value())
+	s, err := r.read(p, spec)
 	if err == nil {
-		err = p.checkMeta(name, one.Value())
+		err = p.checkMeta(name, spec)
 	}
 	if name == "$match" && p.unwound != nil {
 		p.unwound = append(p.unwound, step)
@@ -368,7 +366,7 @@ func (p *Pipeline) open(t *Trace) Source {
 	case p.start != nil:
 		from = p.start()
 	case p.count != nil:
-		from = &counting{p: p, ask: ask}
+		from = &once{listOf(nil), func(ctx context.Context) (doc.Raw, error) { return p.storeCount(ctx, ask) }}
 	case p.group != nil:
 		from = &storeGroups{p: p, ask: ask, trace: first}
 	case p.collection == "":
@@ -438,32 +436,15 @@ func (b *boundary) Close() {
 	b.Source.Close()
 }
 
-// counting is a document with the number of others, which the store counts; none if there
-// are none.
-type counting struct {
-	p    *Pipeline
-	ask  Ask
-	done bool
-}
-
-func (c *counting) Next(ctx context.Context) (doc.Raw, error) {
-	if c.done {
-		return nil, nil
+// storeCount returns a document with the number of others, which the store counts; none if there are none.
+func (p *Pipeline) storeCount(ctx context.Context, ask Ask) (doc.Raw, error) {
+	n, err := p.env.Store.Count(ctx, p.collection, ask)
+	n -= min(n, uint64(ask.Skip))
+	if ask.Limit > 0 {
+		n = min(n, uint64(ask.Limit))
 	}
-	c.done = true
-	n, err := c.p.env.Store.Count(ctx, c.p.collection, c.ask)
-	if err != nil {
+	if err != nil || n == 0 {
 		return nil, err
 	}
-	n -= min(n, uint64(c.ask.Skip))
-	if c.ask.Limit > 0 {
-		n = min(n, uint64(c.ask.Limit))
-	}
-	if n == 0 {
-		return nil, nil
-	}
-	return c.p.count(n), nil
+	return p.count(n), nil
 }
-
-func (c *counting) Held(bool) int { return 0 }
-func (c *counting) Close()        { c.done = true }

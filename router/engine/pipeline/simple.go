@@ -3,6 +3,7 @@ package pipeline
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"math"
 	"math/rand/v2"
 	"strings"
@@ -28,6 +29,26 @@ func (e *each) Next(ctx context.Context) (doc.Raw, error) {
 			return d, err
 		}
 	}
+}
+
+// once is a source of at most one document, which the first Next makes. Source is its input.
+type once struct {
+	Source
+	make func(context.Context) (doc.Raw, error) // nil: it has ended
+}
+
+func (o *once) Next(ctx context.Context) (doc.Raw, error) {
+	result := o.make
+	if result == nil {
+		return nil, nil
+	}
+	o.make = nil
+	return result(ctx)
+}
+
+func (o *once) Close() {
+	o.make = nil
+	o.Source.Close()
 }
 
 // making is the stage of a function for one document.
@@ -217,33 +238,21 @@ func readCount(p *parser, spec doc.Raw) (stage, error) {
 		p.count = func(n uint64) doc.Raw { return object(name, int64(n)) }
 		return nil, nil
 	}
-	return func(_ *Env, from Source) Source { return &counted{Source: from, name: name} }, nil
+	return func(_ *Env, from Source) Source { return counted(from, name) }, nil
 }
 
 // counted is one document with the number of others, or none if there were none.
-type counted struct {
-	Source
-	name string
-	done bool
-}
-
-func (c *counted) Next(ctx context.Context) (doc.Raw, error) {
-	n := int64(0)
-	for !c.done {
-		d, err := c.Source.Next(ctx)
-		if err != nil {
-			return nil, err
+func counted(from Source, name string) Source {
+	return &once{from, func(ctx context.Context) (doc.Raw, error) {
+		for n := int64(0); ; n++ {
+			switch d, err := from.Next(ctx); {
+			case err != nil, d == nil && n == 0:
+				return nil, err
+			case d == nil:
+				return object(name, n), nil
+			}
 		}
-		if d == nil {
-			c.done = true
-			break
-		}
-		n++
-	}
-	if n == 0 {
-		return nil, nil
-	}
-	return object(c.name, n), nil
+	}}
 }
 
 func readDocuments(p *parser, spec doc.Raw) (stage, error) {
@@ -324,11 +333,7 @@ func (l *list) Close()        { l.it, l.size = doc.Iter{}, 0 }
 // or $$DESCEND, for the document and then for those within it.
 func readRedact(p *parser, spec doc.Raw) (stage, error) {
 	options := p.env.Query
-	let := object("KEEP", "keep", "PRUNE", "prune", "DESCEND", "descend")
-	for it := options.Let.Iter(); it.Next(); {
-		let = setPath(let, []string{string(it.Key())}, it.Value())
-	}
-	options.Let = let
+	options.Let = Merged(object("KEEP", "keep", "PRUNE", "prune", "DESCEND", "descend"), options.Let)
 	x, err := query.ParseExpression(spec, options)
 	if err != nil {
 		return nil, err
@@ -416,11 +421,7 @@ func readSample(_ *parser, spec doc.Raw) (stage, error) {
 	n := int64(f)
 	return func(env *Env, from Source) Source {
 		return &sorted{from: from, sorter: sorter{memory: stageMemory{env: env}, most: n}, key: func(context.Context, doc.Raw) ([]byte, error) {
-			var b [8]byte
-			for i := range b {
-				b[i] = byte(rand.IntN(256))
-			}
-			return b[:], nil
+			return binary.BigEndian.AppendUint64(nil, rand.Uint64()), nil
 		}}
 	}, nil
 }

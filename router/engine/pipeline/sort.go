@@ -106,6 +106,10 @@ type sorted struct {
 	ready  bool
 }
 
+func sortedByKey(env *Env, from Source, key func(context.Context, doc.Raw) ([]byte, error)) *sorted {
+	return &sorted{from: from, key: key, sorter: sorter{memory: stageMemory{env: env}}}
+}
+
 func (s *sorted) Next(ctx context.Context) (doc.Raw, error) {
 	x, err := s.item(ctx)
 	return x.doc, err

@@ -25,12 +25,7 @@ func readUnwind(p *parser, spec doc.Raw) (stage, error) {
 	case doc.KindMap:
 		path = nil
 		err := readOptions(spec, 28811, map[string]func(doc.Raw) error{
-			"path": func(v doc.Raw) error {
-				if path = v; v.Kind() != doc.KindString {
-					return bad(28808, `path is a field such as "$tags", not %s`, show(v))
-				}
-				return nil
-			},
+			"path": keepKind(&path, doc.KindString, 28808, `path is a field such as "$tags"`),
 			"preserveNullAndEmptyArrays": func(v doc.Raw) (err error) {
 				on, ok := v.Bool()
 				if u.keep = on; !ok {

@@ -21,27 +21,20 @@ func isNull(v doc.Raw) bool {
 
 // wholeOf is a number without a fraction; false: it is no such number, or does not fit 64 bits.
 func wholeOf(v doc.Raw) (int64, bool) {
-	var n int64
 	switch v.Kind() {
 	case doc.KindInt:
 		return v.Int()
 	case doc.KindFloat:
-		f, _ := v.Float()
-		if f != math.Trunc(f) || f < -1<<63 || f >= 1<<63 {
-			return 0, false
+		if f, _ := v.Float(); f == math.Trunc(f) && f >= -1<<63 && f < 1<<63 {
+			return int64(f), true
 		}
-		n = int64(f)
 	case doc.KindDecimal:
 		d, _ := v.Decimal()
-		r, ok := d.Rat()
-		if !ok || !r.IsInt() || !r.Num().IsInt64() {
-			return 0, false
+		if r, ok := d.Rat(); ok && r.IsInt() && r.Num().IsInt64() {
+			return r.Num().Int64(), true
 		}
-		n = r.Num().Int64()
-	default:
-		return 0, false
 	}
-	return n, true
+	return 0, false
 }
 
 // floatOf is the nearest double of a number.
@@ -249,9 +242,6 @@ func locate(d doc.Raw, path []string) (start, end int) {
 // valueAt follows a path through maps only.
 func valueAt(d doc.Raw, path []string) doc.Raw {
 	for _, name := range path {
-		if d.Kind() != doc.KindMap {
-			return nil
-		}
 		d, _ = doc.Field(d, name)
 	}
 	return d
@@ -325,10 +315,37 @@ func keep(to *doc.Raw) func(doc.Raw) error {
 	return func(v doc.Raw) error { *to = v; return nil }
 }
 
-// keepExpression returns the reader of an option that is an expression.
-func (p *parser) keepExpression(to **query.Expression) func(doc.Raw) error {
+// keepKind returns the reader of an option of one kind. what begins the error for another one.
+func keepKind(to *doc.Raw, kind doc.Kind, code int32, what string) func(doc.Raw) error {
+	return func(v doc.Raw) error {
+		if v.Kind() != kind {
+			return bad(code, "%s, not %s", what, show(v))
+		}
+		*to = v
+		return nil
+	}
+}
+
+// keepParsed returns the reader of an option that a function parses.
+func keepParsed[T any](to *T, parse func(doc.Raw) (T, error)) func(doc.Raw) error {
 	return func(v doc.Raw) (err error) {
-		*to, err = query.ParseExpression(v, p.env.Query)
+		*to, err = parse(v)
 		return err
 	}
+}
+
+// keepPath returns the reader of an option that is the name of a field.
+func keepPath(name string, to *[]string, code int32) func(doc.Raw) error {
+	return keepParsed(to, func(v doc.Raw) ([]string, error) {
+		path, ok := v.Str()
+		if !ok {
+			return nil, bad(code, "%s is the name of a field, not %s", name, show(v))
+		}
+		return fieldPath(path)
+	})
+}
+
+// keepExpression returns the reader of an option that is an expression.
+func (p *parser) keepExpression(to **query.Expression) func(doc.Raw) error {
+	return keepParsed(to, func(v doc.Raw) (*query.Expression, error) { return query.ParseExpression(v, p.env.Query) })
 }

@@ -73,12 +73,7 @@ func readWindows(p *parser, spec doc.Raw) (stage, error) {
 			}
 			return err
 		},
-		"output": func(v doc.Raw) error {
-			if output = v; v.Kind() != doc.KindMap {
-				return bad(14, "output is a document of fields, not %s", show(v))
-			}
-			return nil
-		},
+		"output": keepKind(&output, doc.KindMap, 14, "output is a document of fields"),
 	})
 	if err != nil {
 		return nil, err
@@ -106,7 +101,7 @@ func readWindows(p *parser, spec doc.Raw) (stage, error) {
 
 func (w *windows) stage(env *Env, from Source) Source {
 	s := &windowing{of: w, memory: stageMemory{env: env}}
-	s.sorted = &sorted{from: from, sorter: sorter{memory: stageMemory{env: env}}, key: func(ctx context.Context, d doc.Raw) ([]byte, error) {
+	s.sorted = sortedByKey(env, from, func(ctx context.Context, d doc.Raw) ([]byte, error) {
 		v := doc.Raw(nil)
 		if w.partition != nil {
 			var err error
@@ -123,7 +118,7 @@ func (w *windows) stage(env *Env, from Source) Source {
 			return key, nil
 		}
 		return w.sort.AppendKey(key, d, doc.Meta{})
-	}}
+	})
 	return s
 }
 
@@ -270,7 +265,7 @@ func (w *windows) frame(v doc.Raw) (f frame, err error) {
 	var documents, ranged doc.Raw
 	err = readOptions(v, 9, map[string]func(doc.Raw) error{"documents": keep(&documents), "range": keep(&ranged), "unit": func(v doc.Raw) error {
 		f.unit, _ = v.Str()
-		if unitMillis(f.unit) == 0 && f.unit != "month" && f.unit != "quarter" && f.unit != "year" {
+		if unitMillis[f.unit] == 0 && f.unit != "month" && f.unit != "quarter" && f.unit != "year" {
 			return bad(9, "%s is no unit of time", show(v))
 		}
 		return nil
@@ -280,9 +275,7 @@ func (w *windows) frame(v doc.Raw) (f frame, err error) {
 		return f, err
 	case documents != nil && ranged != nil:
 		return f, bad(9, "a window has documents or range, not both")
-	case documents == nil && f.unit != "" && ranged == nil:
-		return f, bad(9, "unit is for a range")
-	case documents != nil && f.unit != "":
+	case ranged == nil && f.unit != "":
 		return f, bad(9, "unit is for a range")
 	case documents == nil && ranged == nil:
 		return everything, nil
@@ -323,23 +316,14 @@ func (w *windows) frame(v doc.Raw) (f frame, err error) {
 	return f, nil
 }
 
-// unitMillis is a unit of time of fixed length; 0: it is none.
-func unitMillis(unit string) float64 {
-	switch unit {
-	case "week":
-		return 7 * 24 * 3600 * 1000
-	case "day":
-		return 24 * 3600 * 1000
-	case "hour":
-		return 3600 * 1000
-	case "minute":
-		return 60 * 1000
-	case "second":
-		return 1000
-	case "millisecond":
-		return 1
-	}
-	return 0
+// unitMillis has the units of time of fixed length.
+var unitMillis = map[string]float64{
+	"week":        7 * 24 * 3600 * 1000,
+	"day":         24 * 3600 * 1000,
+	"hour":        3600 * 1000,
+	"minute":      60 * 1000,
+	"second":      1000,
+	"millisecond": 1,
 }
 
 // window are documents that stand side by side: [from, to).

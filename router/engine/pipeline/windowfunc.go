@@ -76,12 +76,9 @@ func readShift(w *windows, p *parser, name string, arg doc.Raw, _ frame, bounded
 	var x *query.Expression
 	var by, other doc.Raw
 	err := readOptions(arg, 9, map[string]func(doc.Raw) error{
-		"output": p.keepExpression(&x),
-		"by":     keep(&by),
-		"default": func(v doc.Raw) (err error) {
-			other, err = p.constant(v, 9)
-			return err
-		},
+		"output":  p.keepExpression(&x),
+		"by":      keep(&by),
+		"default": keepParsed(&other, func(v doc.Raw) (doc.Raw, error) { return p.constant(v, 9) }),
 	})
 	if err != nil {
 		return nil, err
@@ -191,7 +188,7 @@ func readSlope(w *windows, p *parser, name string, arg doc.Raw, f frame, bounded
 		"input": p.keepExpression(&x),
 		"unit": func(v doc.Raw) error {
 			name, _ := v.Str()
-			if unit = unitMillis(name); unit == 0 {
+			if unit = unitMillis[name]; unit == 0 {
 				return bad(5490710, "unit is week, day, hour, minute, second or millisecond, not %s", show(v))
 			}
 			return nil

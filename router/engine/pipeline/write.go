@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
@@ -84,11 +85,8 @@ func readMerge(p *parser, spec doc.Raw) (stage, error) {
 		into = nil
 		err := readOptions(withoutNulls(spec, "let", "whenNotMatched"), 40415, map[string]func(doc.Raw) error{
 			"into": keep(&into),
-			"on":   func(v doc.Raw) error { return m.readOn(v) },
-			"let": func(v doc.Raw) (err error) {
-				let, err = readLet(v, p.env.Query)
-				return err
-			},
+			"on":   m.readOn,
+			"let":  keepParsed(&let, p.readLet),
 			"whenMatched": func(v doc.Raw) error {
 				if v.Kind() == doc.KindArray {
 					m.Matched, m.Update = "pipeline", v
@@ -189,17 +187,10 @@ func (m *Merging) readOn(v doc.Raw) error {
 
 // choice reads one of some words.
 func choice(name string, to *string, v doc.Raw, code int32, words ...string) error {
-	t, ok := v.Str()
-	if !ok {
-		return bad(code, "%s is a string, not %s", name, show(v))
+	if err := text(name, to, code)(v); err != nil || slices.Contains(words, *to) {
+		return err
 	}
-	for _, w := range words {
-		if w == t {
-			*to = t
-			return nil
-		}
-	}
-	return bad(2, "%s is one of %v, and not %q", name, words, t)
+	return bad(2, "%s is one of %v, and not %q", name, words, *to)
 }
 
 // writing writes all documents, and gives none.
