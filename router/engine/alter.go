@@ -15,6 +15,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
@@ -262,9 +263,7 @@ func CheckIndex(x api.IndexInfo, level placement.Level) (api.IndexInfo, error) {
 // BadIndex is the error of an index whose definition is invalid.
 func BadIndex(collection string, why error) *api.Error {
 	e := api.Refuse(api.CodeBadIndex, "%s: %v", collection, why)
-	if bad, ok := errors.AsType[*query.Error](why); ok {
-		e.Mongo = uint32(bad.Mongo)
-	}
+	e.Mongo = exec.MongoCode(why)
 	return e
 }
 

@@ -212,10 +212,8 @@ func (s *Session) sampleDocuments(ctx context.Context, collection string, writte
 		}
 	}
 	for _, reverse := range []bool{false, true} {
-		req := &api.ScanRequest{Collection: collection, Limit: samplePartDocs, MaxBytes: samplePartBytes, Reverse: reverse}
-		last, e := s.Scan(ctx, req, func(part api.Message) error {
-			add(part.(*api.ScanPage).Docs...)
-			return nil
+		last, e := s.ScanPage(ctx, api.ScanRequest{
+			Collection: collection, Limit: samplePartDocs, MaxBytes: samplePartBytes, Reverse: reverse,
 		})
 		if e != nil {
 			return nil, e

@@ -160,10 +160,7 @@ func (j *Job) Value(name string) uint64 { return j.progress.Values[name] }
 // Now returns the timestamp of a consistent snapshot that is after every acknowledged write and catalog change.
 func (j *Job) Now(ctx context.Context) (hlc.Timestamp, error) {
 	now, e := j.e.SnapshotNow(ctx)
-	if e != nil {
-		return 0, e
-	}
-	return now, nil
+	return now, router.AsError(e)
 }
 
 // SnapshotNow is Job.Now for other callers.

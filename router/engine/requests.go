@@ -28,6 +28,19 @@ func (s *Session) Scan(ctx context.Context, req *api.ScanRequest, send router.Se
 	return stream(ctx, s, api.KindScan, req, send, s.e.Reads.Scan)
 }
 
+// ScanPage is Scan with the parts of its response joined. It takes a copy, which the permission check may narrow.
+func (s *Session) ScanPage(ctx context.Context, req api.ScanRequest) (*api.ScanPage, *api.Error) {
+	var docs []api.Document
+	page, e := s.Scan(ctx, &req, func(part api.Message) error {
+		docs = append(docs, part.(*api.ScanPage).Docs...)
+		return nil
+	})
+	if e == nil {
+		page.Docs = append(docs, page.Docs...)
+	}
+	return page, e
+}
+
 // Count counts documents.
 func (s *Session) Count(ctx context.Context, req *api.CountRequest) (*api.CountReply, *api.Error) {
 	if !s.readsView(ctx, req.Collection) {

@@ -2,18 +2,17 @@ package engine
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/router/engine/expand"
 	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -29,9 +28,7 @@ func checkSchema(_ context.Context, _ *Session, _ *placement.View, collection st
 		return nil
 	}
 	e := api.Refuse(api.CodeBadPolicy, "%s: the schema is invalid: %v", collection, err)
-	if bad, ok := errors.AsType[*query.Error](err); ok {
-		e.Mongo = uint32(bad.Mongo)
-	}
+	e.Mongo = exec.MongoCode(err)
 	return e
 }
 

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -12,7 +13,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -41,10 +41,8 @@ type staging struct {
 
 // mayReplace checks the permissions of $out on its target.
 func (s *Session) mayReplace(target string) error {
-	for _, right := range []api.Rights{api.RightManage, api.RightWrite} {
-		if scope := s.e.Auth.ScopeOf(s.caller); !scope.Has(right, target) {
-			return auth.Denial(scope.User(), right, target)
-		}
+	if err := cmp.Or(s.Require(api.RightManage, target), s.Require(api.RightWrite, target)); err != nil {
+		return err
 	}
 	if IsSystem(target) {
 		return api.Refuse(api.CodeBadCollection, "%s belongs to the system database", target)

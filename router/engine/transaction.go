@@ -152,20 +152,12 @@ func (b *backend) getSome(ctx context.Context, collection string, ids []string, 
 func (b *backend) Scan(ctx context.Context, req api.ScanRequest) iter.Seq2[api.Document, error] {
 	return func(yield func(api.Document, error) bool) {
 		for {
-			var docs []api.Document
-			last, err := RetryRead(ctx, func() (*api.ScanPage, *api.Error) {
-				attempt := req // the permission check may narrow it
-				docs = nil
-				return b.s.Scan(ctx, &attempt, func(part api.Message) error {
-					docs = append(docs, part.(*api.ScanPage).Docs...)
-					return nil
-				})
-			})
+			last, err := RetryRead(ctx, func() (*api.ScanPage, *api.Error) { return b.s.ScanPage(ctx, req) })
 			if err != nil {
 				yield(api.Document{}, err)
 				return
 			}
-			for _, d := range append(docs, last.Docs...) {
+			for _, d := range last.Docs {
 				if !yield(d, nil) {
 					return
 				}

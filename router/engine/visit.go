@@ -303,14 +303,10 @@ func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Docum
 		return x.Source(ctx, j.progress.After, x.size)
 	}
 	cursor := exec.PartitionCursor(j.progress.Number, string(j.progress.After), at, j.e.Opts.Clock.Now())
-	last, err := RetryRead(ctx, func() (*api.ScanPage, *api.Error) {
-		docs = nil
-		req := &api.ScanRequest{Collection: x.Collection, Cursor: cursor, AtTime: uint64(at), Limit: uint32(x.size), MaxBytes: VisitBytes}
-		return j.Session.Scan(ctx, req, func(part api.Message) error {
-			docs = append(docs, part.(*api.ScanPage).Docs...)
-			return nil
-		})
-	})
+	req := api.ScanRequest{
+		Collection: x.Collection, Cursor: cursor, AtTime: uint64(at), Limit: uint32(x.size), MaxBytes: VisitBytes,
+	}
+	last, err := RetryRead(ctx, func() (*api.ScanPage, *api.Error) { return j.Session.ScanPage(ctx, req) })
 	switch code := router.CodeOf(err); {
 	case code == api.CodeBadCursor:
 		err = replaced
@@ -319,10 +315,10 @@ func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Docum
 	case code == api.CodeHistoryExpired:
 		err = api.Refuse(api.CodeUnavailable, "%v", err) // a new timestamp will do
 	}
-	if docs = append(docs, last.Docs...); len(last.Cursor) > 0 {
-		next = []byte(docs[len(docs)-1].ID)
+	if len(last.Cursor) > 0 {
+		next = []byte(last.Docs[len(last.Docs)-1].ID)
 	}
-	return docs, next, err
+	return last.Docs, next, err
 }
 
 // lockDocument locks a document that foreground writes keep changing, and returns what to visit.

@@ -249,17 +249,16 @@ func (s *sink) scan(ctx context.Context, after []byte) (events []api.FeedEvent, 
 	if err = cmp.Or(err, s.mayRead()); err != nil {
 		return nil, nil, false, err
 	}
-	var docs []api.Document
 	cursor := exec.PartitionCursor(uint32(s.Collection), string(after), at, s.e.Opts.Clock.Now())
-	req := &api.ScanRequest{Collection: s.spec.Collection, Cursor: cursor, AtTime: s.Start, Limit: defaultEvents, MaxBytes: engine.VisitBytes}
-	last, e := s.session.Scan(ctx, req, func(part api.Message) error {
-		docs = append(docs, part.(*api.ScanPage).Docs...)
-		return nil
-	})
+	req := api.ScanRequest{
+		Collection: s.spec.Collection, Cursor: cursor, AtTime: s.Start,
+		Limit: defaultEvents, MaxBytes: engine.VisitBytes,
+	}
+	page, e := s.session.ScanPage(ctx, req)
 	if e != nil {
 		return nil, nil, false, e
 	}
-	docs = append(docs, last.Docs...)
+	docs := page.Docs
 	for i := range docs {
 		matches, err := engine.MatchDocument(ctx, filter, name, &docs[i])
 		if err != nil {
@@ -273,7 +272,7 @@ func (s *sink) scan(ctx context.Context, after []byte) (events []api.FeedEvent, 
 		scanned = []byte(docs[len(docs)-1].ID)
 	}
 	s.run.Yield(ctx)
-	return events, scanned, len(last.Cursor) > 0, nil
+	return events, scanned, len(page.Cursor) > 0, nil
 }
 
 // deliver sends a batch, and then commits the position after it, unless another runner has committed one.

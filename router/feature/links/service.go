@@ -67,23 +67,17 @@ func (s *Service) now() uint64 { return uint64(s.e.Opts.Clock.Now()) }
 // snapshot returns a timestamp that follows every acknowledged write.
 func (s *Service) snapshot(ctx context.Context) (uint64, error) {
 	at, e := s.e.Feeds.Now(ctx)
-	if e != nil {
-		return 0, e
-	}
-	return uint64(at), nil
+	return uint64(at), router.AsError(e)
 }
 
 // scanPage returns one response of a scan, and the cursor of the next.
 func (s *Service) scanPage(ctx context.Context, req api.ScanRequest) (docs []api.Document, cursor []byte, err error) {
 	req.Limit, req.MaxBytes = batchDocs, batchBytes
-	last, e := s.node.Scan(ctx, &req, func(part api.Message) error {
-		docs = append(docs, part.(*api.ScanPage).Docs...)
-		return nil
-	})
+	page, e := s.node.ScanPage(ctx, req)
 	if e != nil {
 		return nil, nil, e
 	}
-	return append(docs, last.Docs...), last.Cursor, nil
+	return page.Docs, page.Cursor, nil
 }
 
 // recordReads records the read of each audited collection that has one of some items.
