@@ -6,7 +6,6 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/router/engine"
 )
 
 func indexingRoutes() []*route {
@@ -18,11 +17,8 @@ func indexingRoutes() []*route {
 }
 
 func getIndexAdvice(ctx context.Context, c *call, in *inCollection) (*api.IndexAdvice, error) {
-	advice, e := engine.Do[*api.IndexAdvice](ctx, c.session, api.KindIndexAdvice, &api.IndexAdviceRequest{Collection: string(in.Collection)})
-	if e != nil {
-		return nil, e
-	}
-	return advice, nil
+	req := &api.IndexAdviceRequest{Collection: string(in.Collection)}
+	return operate[*api.IndexAdvice](ctx, c, api.KindIndexAdvice, req)
 }
 
 type setIndexingRequest struct {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
 )
 
 func insightRoutes() []*route {
@@ -19,10 +20,7 @@ type insightsRequest struct {
 
 func listInsights(ctx context.Context, c *call, in *insightsRequest) (*api.InsightsReply, error) {
 	reply, e := c.session.Insights(ctx, &api.InsightsRequest{Collection: string(in.Collection)})
-	if e != nil {
-		return nil, e
-	}
-	return reply, nil
+	return reply, router.AsError(e)
 }
 
 type metricHistoryRequest struct {
@@ -31,8 +29,5 @@ type metricHistoryRequest struct {
 
 func getMetricHistory(ctx context.Context, c *call, in *metricHistoryRequest) (*api.MetricHistoryReply, error) {
 	reply, e := c.session.MetricHistory(ctx, &api.MetricHistoryRequest{Coarse: in.Coarse})
-	if e != nil {
-		return nil, e
-	}
-	return reply, nil
+	return reply, router.AsError(e)
 }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 )
 
@@ -32,10 +33,7 @@ func linkRoutes() []*route {
 // operate is engine.Do with an ordinary error.
 func operate[Reply api.Message](ctx context.Context, c *call, kind api.Kind, req api.Message) (Reply, error) {
 	reply, e := engine.Do[Reply](ctx, c.session, kind, req)
-	if e != nil {
-		return reply, e
-	}
-	return reply, nil
+	return reply, router.AsError(e)
 }
 
 type linkStatus struct {
@@ -229,9 +227,7 @@ type resolveConflictRequest struct {
 }
 
 func resolveConflict(ctx context.Context, c *call, in *resolveConflictRequest) (*noContent, error) {
-	_, err := operate[*api.LinksReply](ctx, c, api.KindLinks, &api.LinksRequest{Action: api.LinksResolve, Name: in.ID, Keep: in.Keep})
-	if err != nil {
-		return nil, err
-	}
-	return c.noContent(nil)
+	req := &api.LinksRequest{Action: api.LinksResolve, Name: in.ID, Keep: in.Keep}
+	_, e := engine.Do[*api.LinksReply](ctx, c.session, api.KindLinks, req)
+	return c.noContent(e)
 }

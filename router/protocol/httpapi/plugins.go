@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
 )
 
 func pluginRoutes() []*route {
@@ -176,8 +177,6 @@ func skipTriggerChange(ctx context.Context, c *call, in *skipRequest) (*api.Plug
 
 func removePlugin(ctx context.Context, c *call, in *pluginChange) (*noContent, error) {
 	request := &api.PluginsRequest{Action: api.PluginsRemove, Name: in.Name, RequestID: c.attempt.ID}
-	if _, err := operate[*api.PluginsReply](ctx, c, api.KindPlugins, request); err != nil {
-		return nil, err
-	}
-	return c.noContent(nil)
+	_, e := engine.Do[*api.PluginsReply](ctx, c.session, api.KindPlugins, request)
+	return c.noContent(e)
 }

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 
@@ -65,26 +66,19 @@ var statuses = map[api.Code]int{
 	api.CodeDiskFull:            http.StatusInsufficientStorage,
 }
 
+// classStatuses has the statuses of the classes of codes, by their hundreds.
+var classStatuses = map[api.Code]int{
+	1: http.StatusBadRequest,
+	2: http.StatusNotFound,
+	3: http.StatusConflict,
+	4: http.StatusUnprocessableEntity,
+	5: http.StatusServiceUnavailable,
+	6: http.StatusGatewayTimeout,
+}
+
 // statusOf returns the HTTP status of a code.
 func statusOf(code api.Code) int {
-	if status, ok := statuses[code]; ok {
-		return status
-	}
-	switch code / 100 {
-	case 1:
-		return http.StatusBadRequest
-	case 2:
-		return http.StatusNotFound
-	case 3:
-		return http.StatusConflict
-	case 4:
-		return http.StatusUnprocessableEntity
-	case 5:
-		return http.StatusServiceUnavailable
-	case 6:
-		return http.StatusGatewayTimeout
-	}
-	return http.StatusInternalServerError
+	return cmp.Or(statuses[code], classStatuses[code/100], http.StatusInternalServerError)
 }
 
 func newProblem(e *api.Error) *problem {
