@@ -33,11 +33,7 @@ func runAggregate(ctx context.Context, c *call, r *reply) error {
 		return err
 	}
 	if c.flag("explain") {
-		command := doc.AppendMapHead(nil, len(c.list))
-		for _, f := range c.list {
-			command = append(doc.AppendString(command, f.name), f.value...)
-		}
-		return c.explain(ctx, r, true, command)
+		return c.explain(ctx, r, true, c.raw())
 	}
 	if err := checkLet(c.options()); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 // findsID is the ID of the document that a find asks for, if a get answers it; else it is empty.
@@ -51,11 +52,8 @@ func saysNothing(v doc.Raw) bool {
 	return isNull(v)
 }
 
-// single is the answer to a find for one document; nil: there is none.
-type single struct{ d doc.Raw }
-
 // getByID reads a document by its ID.
-func (c *call) getByID(ctx context.Context, id string) (*single, error) {
+func (c *call) getByID(ctx context.Context, id string) (pipeline.Source, error) {
 	collection, err := c.target()
 	if err != nil {
 		return nil, err
@@ -67,11 +65,11 @@ func (c *call) getByID(ctx context.Context, id string) (*single, error) {
 	}
 	switch {
 	case d != nil:
-		return &single{doc.AppendForeign(nil, id, d.Body)}, nil
+		return pipeline.Single(doc.AppendForeign(nil, id, d.Body)), nil
 	case err != nil && !noCollection(err):
 		return nil, err
 	}
-	return &single{}, nil
+	return pipeline.Single(nil), nil
 }
 
 // document reads a document, in the command's transaction if it has one. Nil: it does not exist.
@@ -81,12 +79,3 @@ func (c *call) document(ctx context.Context, collection, id string) (*api.Docume
 	}
 	return c.engine.Document(ctx, collection, id)
 }
-
-func (s *single) Next(context.Context) (d doc.Raw, err error) {
-	d, s.d = s.d, nil
-	return d, nil
-}
-
-func (s *single) Held(bool) int { return len(s.d) }
-
-func (s *single) Close() { s.d = nil }

@@ -74,15 +74,6 @@ func OrderOptions(options doc.Raw) (o api.CollectionOptions, err error) {
 	return o, err
 }
 
-// orderOptions is OrderOptions of the command.
-func (c *call) orderOptions() (api.CollectionOptions, error) {
-	options := doc.AppendMapHead(nil, len(c.list))
-	for _, f := range c.list {
-		options = append(doc.AppendString(options, f.name), f.value...)
-	}
-	return OrderOptions(options)
-}
-
 // WithCap returns MongoDB's options of a collection with its cap in front. The order is no option there, because
 // tools pass the options to MongoDB's create.
 func WithCap(options doc.Raw, o api.CollectionOptions) doc.Raw {

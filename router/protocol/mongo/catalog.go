@@ -146,7 +146,7 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 	}
 	// One that exists with the same options is enough, as for MongoDB.
 	create := api.AlterRequest{Name: name, Action: api.AlterCreate}
-	if create.Options, err = c.orderOptions(); err != nil {
+	if create.Options, err = OrderOptions(c.raw()); err != nil {
 		return err
 	}
 	if schema != nil {
@@ -288,19 +288,27 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	var docs []doc.Raw
-	for _, v := range all {
-		raw, err := doc.Form2.Marshal(v)
+	docs, err := matching(filter, all)
+	if err != nil {
+		return err
+	}
+	return c.answer(ctx, r, c.db+".$cmd.listCollections", pipeline.List(docs), most, false)
+}
+
+// matching encodes documents, and returns those that match a filter.
+func matching[T any](filter *query.Filter, all []T) (docs []doc.Raw, err error) {
+	for _, d := range all {
+		raw, err := doc.Form2.Marshal(d)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if ok, err := filter.Match(raw, doc.Meta{}); err != nil {
-			return err
+			return nil, err
 		} else if ok {
 			docs = append(docs, raw)
 		}
 	}
-	return c.answer(ctx, r, c.db+".$cmd.listCollections", pipeline.List(docs), most, false)
+	return docs, nil
 }
 
 // listings returns what listCollections shows of the collections and views that the user may see.
@@ -359,33 +367,27 @@ func runListDatabases(ctx context.Context, c *call, r *reply) error {
 			return err
 		}
 	}
-	var total int64
-	r.array("databases")
-	n := 0
+	var all []doc.Ordered
 	for _, name := range databasesOf(list) {
 		d := doc.Ordered{{Name: "name", Value: name}}
 		if !c.flag("nameOnly") {
 			d = append(d, doc.E{Name: "sizeOnDisk", Value: doc.Long(sizes[name])}, doc.E{Name: "empty", Value: false})
 		}
-		raw, err := doc.Form2.Marshal(d)
-		if err != nil {
-			return err
-		}
-		if ok, err := filter.Match(raw, doc.Meta{}); err != nil {
-			return err
-		} else if ok {
-			if err := r.value(itoa(n), raw); err != nil {
-				return err
-			}
-			total += sizes[name]
-			n++
-		}
+		all = append(all, d)
 	}
-	r.end()
-	if !c.flag("nameOnly") {
-		r.int64("totalSize", total)
-		r.int64("totalSizeMb", total>>20)
+	docs, err := matching(filter, all)
+	if err != nil {
+		return err
 	}
+	if err := r.value("databases", pipeline.Array(docs)); err != nil || c.flag("nameOnly") {
+		return err
+	}
+	var total int64
+	for _, d := range docs {
+		total += wholeOf(fieldOf(d, "sizeOnDisk"))
+	}
+	r.int64("totalSize", total)
+	r.int64("totalSizeMb", total>>20)
 	return nil
 }
 

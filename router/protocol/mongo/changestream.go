@@ -109,12 +109,12 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	if o.has("startAtOperationTime") {
 		begins++
 		t, _ := o.get("startAtOperationTime").MongoTime()
-		req.After = uint64(fromMongoTime(t) - 1)
+		req.After = uint64(timestampOf(t) - 1)
 	}
 	if begins > 1 {
 		return refuse(40674, "Only one type of resume option is allowed, but multiple were found.")
 	}
-	rest := elementsFrom(steps, 1)
+	rest := pipeline.Array(pipeline.Elements(steps)[1:])
 	for it := rest.Iter(); it.Next(); {
 		one := it.Value().Iter()
 		if one.Next() && !streamStages[string(one.Key())] {
@@ -167,17 +167,6 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 
 // transacts says that the command is a part of a transaction.
 func (c *call) transacts() bool { return c.has("autocommit") }
-
-// elementsFrom is an array without its first elements.
-func elementsFrom(all doc.Raw, n int) doc.Raw {
-	out := doc.AppendArrayHead(nil, max(all.Len()-n, 0))
-	for it := all.Iter(); it.Next(); n-- {
-		if n <= 0 {
-			out = append(out, it.Value()...)
-		}
-	}
-	return out
-}
 
 // streamWait reads how long a getMore may wait for an event.
 func (c *call) streamWait() time.Duration {
@@ -270,7 +259,7 @@ func (s *streamEvents) Next(ctx context.Context) (doc.Raw, error) {
 	if s.drop != nil { // the stream ends with what it was of
 		e := s.drop
 		s.drop, s.over = nil, true
-		return s.head(e, "invalidate", 4), nil
+		return s.event(e, "invalidate"), nil
 	}
 	for !s.over {
 		// There may always be another event that the pipeline leaves out.
@@ -305,8 +294,8 @@ func (s *streamEvents) Close() {
 	})
 }
 
-// head begins an event: the fields that all have, of so many. It notes the token.
-func (s *streamEvents) head(e *feed.Change, what string, fields int) doc.Raw {
+// event encodes an event: the fields that all have, and then its own. It notes the token.
+func (s *streamEvents) event(e *feed.Change, what string, own ...field) doc.Raw {
 	kind := tokenPlace
 	if s.over {
 		kind = tokenEnd
@@ -314,11 +303,15 @@ func (s *streamEvents) head(e *feed.Change, what string, fields int) doc.Raw {
 		kind = tokenDrop
 	}
 	s.last = s.tokenOf(kind, e.Time, e.Place)
-	d := doc.AppendMapHead(nil, fields)
+	d := doc.AppendMapHead(nil, 4+len(own))
 	d = append(doc.AppendString(d, "_id"), s.last...)
 	d = doc.AppendString(doc.AppendString(d, "operationType"), what)
-	d = doc.AppendMongoTime(doc.AppendString(d, "clusterTime"), toMongoTime(hlc.Timestamp(e.Time)))
-	return doc.AppendTime(doc.AppendString(d, "wallTime"), hlc.Timestamp(e.Time).Time())
+	d = doc.AppendMongoTime(doc.AppendString(d, "clusterTime"), clusterTime(hlc.Timestamp(e.Time)))
+	d = doc.AppendTime(doc.AppendString(d, "wallTime"), hlc.Timestamp(e.Time).Time())
+	for _, f := range own {
+		d = append(doc.AppendString(d, f.name), f.value...)
+	}
+	return d
 }
 
 // document is an event as MongoDB has it; nil: it has none.
@@ -334,8 +327,7 @@ func (s *streamEvents) document(e *feed.Change) (doc.Raw, error) {
 		if !s.expanded {
 			return nil, nil
 		}
-		d := append(doc.AppendString(s.head(e, "create", 6), "ns"), ns...)
-		return append(doc.AppendString(d, "operationDescription"), doc.EmptyMap()...), nil
+		return s.event(e, "create", field{"ns", ns}, field{"operationDescription", doc.EmptyMap()}), nil
 	case api.CatalogAltered:
 		if e.From != "" {
 			return s.renameEvent(e, ns), nil
@@ -343,7 +335,7 @@ func (s *streamEvents) document(e *feed.Change) (doc.Raw, error) {
 		if !s.expanded {
 			return nil, nil
 		}
-		return append(doc.AppendString(s.head(e, "modify", 5), "ns"), ns...), nil
+		return s.event(e, "modify", field{"ns", ns}), nil
 	case api.CatalogGone:
 		if e.From != "" {
 			return nil, nil // the rename that replaced it follows
@@ -351,7 +343,7 @@ func (s *streamEvents) document(e *feed.Change) (doc.Raw, error) {
 		if s.one {
 			s.drop = e
 		}
-		return append(doc.AppendString(s.head(e, "drop", 5), "ns"), ns...), nil
+		return s.event(e, "drop", field{"ns", ns}), nil
 	}
 	var was, is doc.Raw // nil: there is no document, or the old one is too large
 	if e.Was.Version != 0 && !e.Cut {
@@ -363,17 +355,13 @@ func (s *streamEvents) document(e *feed.Change) (doc.Raw, error) {
 		named = is
 	}
 	key := append(doc.AppendString(doc.AppendMapHead(nil, 1), "_id"), fieldOf(named, doc.FieldID)...)
-	type part struct {
-		name  string
-		value doc.Raw
-	}
-	parts := []part{{"ns", ns}, {"documentKey", key}}
+	parts := []field{{"ns", ns}, {"documentKey", key}}
 	what := operationType(e)
 	if what == "update" {
-		parts = append(parts, part{"updateDescription", describeUpdate(was, is, e.Paths, s.expanded)})
+		parts = append(parts, field{"updateDescription", describeUpdate(was, is, e.Paths, s.expanded)})
 	}
 	if what == "insert" || what == "replace" || what == "update" && s.full != "default" {
-		parts = append(parts, part{"fullDocument", is})
+		parts = append(parts, field{"fullDocument", is})
 	}
 	if s.before != "off" && what != "insert" {
 		switch {
@@ -385,16 +373,12 @@ func (s *streamEvents) document(e *feed.Change) (doc.Raw, error) {
 		default:
 			was = doc.AppendNull(nil)
 		}
-		parts = append(parts, part{"fullDocumentBeforeChange", was})
+		parts = append(parts, field{"fullDocumentBeforeChange", was})
 	}
 	if lsid, number := parseTransactionLabel([]byte(e.Label)); lsid != nil {
-		parts = append(parts, part{"txnNumber", doc.AppendLong(nil, number)}, part{"lsid", lsid})
+		parts = append(parts, field{"txnNumber", doc.AppendLong(nil, number)}, field{"lsid", lsid})
 	}
-	d := s.head(e, what, 4+len(parts))
-	for _, p := range parts {
-		d = append(doc.AppendString(d, p.name), p.value...)
-	}
-	return d, nil
+	return s.event(e, what, parts...), nil
 }
 
 // operationType names the change of a document. Without a recorded kind, every change of an existing
@@ -461,7 +445,7 @@ const (
 func (s *streamEvents) tokenOf(kind byte, at uint64, position []byte) doc.Raw {
 	var b []byte
 	if s.s.o.Engine.Opts.Placement.View().Level >= placement.Level4 {
-		t := toMongoTime(feed.PositionTime(position))
+		t := clusterTime(feed.PositionTime(position))
 		b = binary.BigEndian.AppendUint64([]byte{tokenTime}, uint64(t.Seconds)<<32|uint64(t.Counter))
 	}
 	if b = append(b, kind); kind == tokenDrop {
@@ -492,16 +476,4 @@ func parseToken(token doc.Raw, afterEnd bool) (position []byte, drop *feed.Chang
 		return b[9:], &feed.Change{FeedEvent: api.FeedEvent{Time: binary.BigEndian.Uint64(b[1:]), Place: b[9:]}}, nil
 	}
 	return nil, nil, refuse(codeInvalidToken, "the resume token was not made by this cluster")
-}
-
-// toMongoTime and fromMongoTime keep all of a timestamp: milliseconds and counter are in the
-// number behind the seconds.
-func toMongoTime(t hlc.Timestamp) doc.MongoTime {
-	ms := uint64(t.Millis())
-	return doc.MongoTime{Seconds: uint32(ms / 1000), Counter: uint32(ms%1000)<<16 | uint32(uint16(t))}
-}
-
-func fromMongoTime(t doc.MongoTime) hlc.Timestamp {
-	ms := int64(t.Seconds)*1000 + min(int64(t.Counter>>16), 999)
-	return hlc.FromMillis(ms) | hlc.Timestamp(uint16(t.Counter))
 }

@@ -139,7 +139,7 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 	case cmd.admin && m.db != "admin":
 		return name, false, refuse(codeUnauthorized, "%s may only be run against the admin database.", name)
 	}
-	if err := c.checkCommon(cmd); err != nil {
+	if err := cmp.Or(c.checkAPIVersion(), c.checkReadConcern(cmd), c.checkWriteConcern(cmd)); err != nil {
 		return name, false, err
 	}
 	if err := c.permit(name); err != nil {
@@ -235,11 +235,6 @@ func (c *call) writes(cmd *command) bool {
 		return steps.Len() > 0 && writesOut(steps)
 	}
 	return cmd.writes
-}
-
-// checkCommon checks what all commands have in common.
-func (c *call) checkCommon(cmd *command) error {
-	return cmp.Or(c.checkAPIVersion(), c.checkReadConcern(cmd), c.checkWriteConcern(cmd))
 }
 
 // target is the name that the command's collection has here.

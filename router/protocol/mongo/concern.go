@@ -3,6 +3,7 @@ package mongo
 import (
 	"context"
 	"math"
+	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
@@ -135,15 +136,15 @@ func (c *call) hintStatement(ctx context.Context, hint doc.Raw, st *engine.State
 // hintPipeline is a pipeline that leaves them out.
 func (c *call) hintPipeline(ctx context.Context, collection string, steps doc.Raw) (doc.Raw, error) {
 	first, _ := doc.Element(steps, 0)
-	filter, rest := doc.Raw(nil), steps
+	filter, replaced := doc.Raw(nil), 0
 	if f, ok := doc.Field(first, "$match"); ok && f.Kind() == doc.KindMap {
-		filter, rest = f, elementsFrom(steps, 1)
+		filter, replaced = f, 1
 	}
 	has, err := c.hinted(ctx, c.get("hint"), collection, filter)
 	if err != nil || has.Equal(filter) {
 		return steps, err
 	}
-	return pipeline.Array(append([]doc.Raw{pipeline.Stage("$match", has)}, pipeline.Elements(rest)...)), nil
+	return pipeline.Array(slices.Replace(pipeline.Elements(steps), 0, replaced, pipeline.Stage("$match", has))), nil
 }
 
 // hinted is a filter for the documents that an index has which a hint names, by its name or by the key as

@@ -11,6 +11,7 @@ import (
 	keys "github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 // duplicateKey is what MongoDB's clients learn of a value that another document has.
@@ -170,23 +171,14 @@ func sharedKey(key, document, other doc.Raw) []byte {
 	return mine.List()[0]
 }
 
+// sharedElement returns the first element of an array that with is or has, or else its first one.
 func sharedElement(array, with doc.Raw) doc.Raw {
-	var first doc.Raw
-	for it := array.Iter(); it.Next(); {
-		v := it.Value()
-		if first == nil {
-			first = v
-		}
-		if with.Kind() != doc.KindArray && len(with) > 0 && doc.Compare(v, with) == 0 {
-			return v
-		}
-		if with.Kind() == doc.KindArray {
-			for others := with.Iter(); others.Next(); {
-				if doc.Compare(v, others.Value()) == 0 {
-					return v
-				}
-			}
-		}
+	all, others := pipeline.Elements(array), []doc.Raw{with}
+	if with.Kind() == doc.KindArray || len(with) == 0 {
+		others = pipeline.Elements(with)
 	}
-	return first
+	shared := slices.IndexFunc(all, func(v doc.Raw) bool {
+		return slices.ContainsFunc(others, func(other doc.Raw) bool { return doc.Compare(v, other) == 0 })
+	})
+	return all[max(shared, 0)]
 }

@@ -350,14 +350,9 @@ func (e *Error) write(r *reply) {
 }
 
 func (r *reply) labels(all []string) {
-	if len(all) == 0 {
-		return
+	if len(all) > 0 {
+		r.strings("errorLabels", all...)
 	}
-	r.array("errorLabels")
-	for i, label := range all {
-		r.string(itoa(i), label)
-	}
-	r.end()
 }
 
 // concernError tells of a write that was done, but not as safely as the client wanted. Only fail

@@ -90,16 +90,7 @@ func (c *call) explain(ctx context.Context, r *reply, only bool, command doc.Raw
 	answer := append(doc.Ordered{{Name: "explainVersion", Value: "1"}}, e.answer(c.namespace())...)
 	answer = append(answer, doc.E{Name: "command", Value: command},
 		doc.E{Name: "serverInfo", Value: doc.Ordered{{Name: "host", Value: host}, {Name: "port", Value: number}, {Name: "version", Value: mongoVersion}, {Name: "gitVersion", Value: "idb " + c.s.o.Version}}})
-	raw, err := doc.Form2.Marshal(answer)
-	if err != nil {
-		return err
-	}
-	for it := doc.Raw(raw).Iter(); it.Next(); {
-		if err := r.value(string(it.Key()), it.Value()); err != nil {
-			return err
-		}
-	}
-	return nil
+	return r.fields(answer)
 }
 
 // run runs the command as far as it only reads.

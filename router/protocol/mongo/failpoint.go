@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router"
 )
 
 // Drivers test themselves with a server that fails on demand. Only a build with the tag
@@ -106,22 +107,15 @@ func (c *call) fail(ctx context.Context, name string) (*concernError, error) {
 		failing.Unlock()
 		return nil, nil
 	}
-	if p.skip > 0 {
-		p.skip--
-		failing.Unlock()
-		return nil, nil
-	}
-	if p.times == 0 {
+	if p.skip > 0 || p.times == 0 {
+		p.skip = max(p.skip-1, 0)
 		failing.Unlock()
 		return nil, nil
 	}
 	p.times--
 	failing.Unlock()
 	if p.blocks > 0 {
-		select {
-		case <-time.After(p.blocks):
-		case <-ctx.Done():
-		}
+		router.Pause(ctx, p.blocks)
 	}
 	switch {
 	case p.closes:

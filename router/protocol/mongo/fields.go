@@ -155,13 +155,15 @@ func (f *fields) get(name string) doc.Raw {
 	return nil
 }
 
-func (f *fields) has(name string) bool {
-	for i := range f.list {
-		if f.list[i].name == name {
-			return !isNull(f.list[i].value)
-		}
+func (f *fields) has(name string) bool { return f.get(name) != nil }
+
+// raw returns the fields as a document.
+func (f *fields) raw() doc.Raw {
+	d := doc.AppendMapHead(nil, len(f.list))
+	for _, one := range f.list {
+		d = append(doc.AppendString(d, one.name), one.value...)
 	}
-	return false
+	return d
 }
 
 // named is has, for null too.

@@ -130,16 +130,10 @@ func runHello(ctx context.Context, c *call, r *reply) error {
 	r.int32("logicalSessionTimeoutMinutes", sessionMinutes)
 	r.bool("readOnly", false)
 	if names := offered(c.get("compression")); len(names) > 0 {
-		r.array("compression")
-		for i, name := range names {
-			r.string(itoa(i), name)
-		}
-		r.end()
+		r.strings("compression", names...)
 	}
 	if c.has("saslSupportedMechs") {
-		r.array("saslSupportedMechs")
-		r.string("0", api.LoginSCRAM)
-		r.end()
+		r.strings("saslSupportedMechs", api.LoginSCRAM)
 	}
 	return nil
 }
@@ -147,8 +141,7 @@ func runHello(ctx context.Context, c *call, r *reply) error {
 func runBuildInfo(_ context.Context, c *call, r *reply) error {
 	r.string("version", mongoVersion)
 	r.string("gitVersion", "idb "+c.s.o.Version)
-	r.array("modules")
-	r.end()
+	r.strings("modules")
 	r.string("allocator", "go")
 	r.string("javascriptEngine", "none")
 	r.string("sysInfo", "deprecated")
@@ -160,9 +153,7 @@ func runBuildInfo(_ context.Context, c *call, r *reply) error {
 	r.int32("bits", 64)
 	r.bool("debug", false)
 	r.int32("maxBsonObjectSize", maxDocumentBytes)
-	r.array("storageEngines")
-	r.string("0", "idb")
-	r.end()
+	r.strings("storageEngines", "idb")
 	r.document("buildEnvironment")
 	r.string("target_arch", runtime.GOARCH)
 	r.string("target_os", runtime.GOOS)

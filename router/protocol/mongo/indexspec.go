@@ -127,10 +127,7 @@ func (s *indexSpec) searches() bool {
 }
 
 // byID says that the index is that of _id alone.
-func (s *indexSpec) byID() bool {
-	_, ok := doc.Field(s.key, doc.FieldID)
-	return ok && s.key.Len() == 1
-}
+func (s *indexSpec) byID() bool { return named(s.key, doc.FieldID) && s.key.Len() == 1 }
 
 // checkOptions looks at what goes together.
 func (s *indexSpec) checkOptions() error {
@@ -175,7 +172,7 @@ func (s *indexSpec) checkOptions() error {
 		return refuse(31303, "A maximum of one index field is allowed to be hashed but found %d", hashed)
 	case hashed > 0 && s.flag("unique"):
 		return refuse(16764, "Currently hashed indexes cannot guarantee uniqueness. Use a regular index.")
-	case s.wild > 0 && s.key.Len() > 1 && !s.has("wildcardProjection") && wildAtTop(s.key):
+	case s.wild > 0 && s.key.Len() > 1 && !s.has("wildcardProjection") && named(s.key, wildcardPath):
 		return cannot("A compound wildcard index by all paths needs a wildcardProjection without the other fields")
 	case s.has("partialFilterExpression") && s.flag("sparse"):
 		return cannot("cannot mix \"partialFilterExpression\" and \"sparse\" options")
@@ -241,11 +238,6 @@ func floatOf(v doc.Raw) float64 {
 	return float64(wholeOf(v))
 }
 
-func wildAtTop(key doc.Raw) bool {
-	_, ok := doc.Field(key, wildcardPath)
-	return ok
-}
-
 func simpleCollation(v doc.Raw) bool {
 	order, err := collation.New(v)
 	return order == nil && err == nil
@@ -259,14 +251,8 @@ func expiryOf(v doc.Raw) (int64, bool) {
 	if !isNumber(v) || doc.Compare(v, doc.AppendInt(nil, 0)) < 0 || doc.Compare(v, doc.AppendInt(nil, maxExpiry+1)) >= 0 {
 		return 0, false // NaN is below all numbers
 	}
-	if f, ok := v.Float(); ok {
-		return int64(f), true
-	}
 	var whole int64
-	if n, ok := v.Int(); ok {
-		return n, true
-	}
-	for bit := int64(1) << 30; bit > 0; bit >>= 1 { // a decimal, without its fraction
+	for bit := int64(1) << 30; bit > 0; bit >>= 1 { // without its fraction, whatever its type
 		if doc.Compare(doc.AppendInt(nil, whole|bit), v) <= 0 {
 			whole |= bit
 		}
@@ -343,7 +329,7 @@ func (s *indexSpec) checkProjection() error {
 		return nil
 	case s.wild == 0:
 		return refuse(codeBadValue, "The field 'wildcardProjection' is only allowed in an 'wildcard' index")
-	case !wildAtTop(s.key):
+	case !named(s.key, wildcardPath):
 		return refuse(codeFailedToParse, "The field 'wildcardProjection' is only allowed when 'key' is {\"$**\": ±1}")
 	case p.Len() == 0:
 		return refuse(codeFailedToParse, "The 'wildcardProjection' field can't be an empty object")

@@ -100,14 +100,11 @@ func (c *call) operations(ctx context.Context) ([]any, error) {
 	return all, nil
 }
 
-// currentOpStage has the operations as the documents that a pipeline begins with, where mongosh
-// asks by $currentOp.
-func (c *call) currentOpStage(ctx context.Context, steps doc.Raw) (doc.Raw, error) {
+// currentOpStage lists the operations, as mongosh requests them.
+func (c *call) currentOpStage(ctx context.Context, options doc.Raw) ([]any, error) {
 	if c.db != "admin" {
 		return nil, refuse(codeInvalidNamespace, "$currentOp must be run against the 'admin' database with {aggregate: 1}")
 	}
-	first, _ := doc.Element(steps, 0)
-	options, _ := doc.Field(first, "$currentOp")
 	known := shapes{}
 	for _, name := range []string{"allUsers", "idleConnections", "idleCursors", "idleSessions", "localOps", "truncateOps", "targetAllNodes", "backtrace"} {
 		known[name] = boolean | own
@@ -115,11 +112,7 @@ func (c *call) currentOpStage(ctx context.Context, steps doc.Raw) (doc.Raw, erro
 	if _, err := fieldsOf("$currentOp", options, known); err != nil {
 		return nil, err
 	}
-	list, err := c.operations(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return withDocuments(steps, list)
+	return c.operations(ctx)
 }
 
 func runCurrentOp(ctx context.Context, c *call, r *reply) error {
@@ -137,25 +130,11 @@ func runCurrentOp(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	r.array("inprog")
-	n := 0
-	for _, op := range all {
-		raw, err := doc.Form2.Marshal(op)
-		if err != nil {
-			return err
-		}
-		if ok, err := filter.Match(raw, doc.Meta{}); err != nil {
-			return err
-		} else if !ok {
-			continue
-		}
-		if err := r.value(itoa(n), raw); err != nil {
-			return err
-		}
-		n++
+	docs, err := matching(filter, all)
+	if err != nil {
+		return err
 	}
-	r.end()
-	return nil
+	return r.value("inprog", pipeline.Array(docs))
 }
 
 func runKillOp(ctx context.Context, c *call, r *reply) error {

@@ -167,10 +167,7 @@ func runProfile(ctx context.Context, c *call, r *reply) error {
 		q.set.slowMillis = uint32(min(max(c.number("slowms"), 0), math.MaxInt32))
 	}
 	if v := c.get("sampleRate"); v != nil {
-		rate, isFloat := v.Float()
-		if !isFloat {
-			rate = float64(wholeOf(v))
-		}
+		rate := floatOf(v)
 		if q.set.sampleRate = math.Float64bits(rate); !(rate >= 0 && rate <= 1) || v.Kind() == doc.KindDecimal {
 			return refuse(codeBadValue, "'sampleRate' must be a double between 0.0 and 1.0 inclusive")
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/feed"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 const (
@@ -127,13 +128,9 @@ func (s *streamEvents) renameEvent(e *feed.Change, to doc.Raw) doc.Raw {
 	db, name := catalog.Namespace(e.From)
 	ns := doc.AppendString(doc.AppendString(doc.AppendMapHead(nil, 2), "db"), db)
 	ns = doc.AppendString(doc.AppendString(ns, "coll"), name)
-	fields := 6
+	own := []field{{"ns", ns}, {"to", to}}
 	if s.expanded {
-		fields++
+		own = append(own, field{"operationDescription", pipeline.Stage("to", to)})
 	}
-	d := append(doc.AppendString(s.head(e, "rename", fields), "ns"), ns...)
-	if d = append(doc.AppendString(d, "to"), to...); s.expanded {
-		d = append(doc.AppendString(doc.AppendMapHead(doc.AppendString(d, "operationDescription"), 1), "to"), to...)
-	}
-	return d
+	return s.event(e, "rename", own...)
 }

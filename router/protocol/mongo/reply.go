@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
+	"github.com/impossibledb/idb/router"
 )
 
 // reply is an answer, written as BSON while the command runs. Drivers of typed
@@ -47,6 +48,15 @@ func (r *reply) string(name, v string) {
 	r.b = append(append(r.b, v...), 0)
 }
 
+// strings writes an array of strings.
+func (r *reply) strings(name string, values ...string) {
+	r.array(name)
+	for i, v := range values {
+		r.string(itoa(i), v)
+	}
+	r.end()
+}
+
 func (r *reply) int32(name string, v int) {
 	r.name(0x10, name)
 	r.b = binary.LittleEndian.AppendUint32(r.b, uint32(int32(v)))
@@ -68,11 +78,7 @@ func (r *reply) count(name string, n uint64) {
 
 func (r *reply) bool(name string, v bool) {
 	r.name(0x08, name)
-	if v {
-		r.b = append(r.b, 1)
-	} else {
-		r.b = append(r.b, 0)
-	}
+	r.b = append(r.b, router.BoolByte(v))
 }
 
 func (r *reply) binary(name string, v []byte) {

@@ -1,11 +1,14 @@
 package mongo
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -23,11 +26,6 @@ type Logger interface {
 	Debug(event string, facts ...any)
 	Warn(event string, facts ...any)
 }
-
-type noLogger struct{}
-
-func (noLogger) Debug(string, ...any) {}
-func (noLogger) Warn(string, ...any)  {}
 
 // Options are the settings of a server.
 type Options struct {
@@ -90,32 +88,18 @@ type Observation struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.MaxConns <= 0 {
-		o.MaxConns = 4096
-	}
-	if o.MaxMemory <= 0 {
-		o.MaxMemory = 256 << 20
-	}
-	if o.MaxCursors <= 0 {
-		o.MaxCursors = 100_000
-	}
-	if o.CursorTimeout <= 0 {
-		o.CursorTimeout = 10 * time.Minute
-	}
-	if o.FrameTimeout <= 0 {
-		o.FrameTimeout = time.Minute
-	}
-	if o.StrangerTimeout <= 0 {
-		o.StrangerTimeout = 5 * time.Minute
-	}
-	if o.HeartbeatTimeout <= 0 {
-		o.HeartbeatTimeout = time.Second
-	}
+	o.MaxConns = cmp.Or(max(o.MaxConns, 0), 4096)
+	o.MaxMemory = cmp.Or(max(o.MaxMemory, 0), 256<<20)
+	o.MaxCursors = cmp.Or(max(o.MaxCursors, 0), 100_000)
+	o.CursorTimeout = cmp.Or(max(o.CursorTimeout, 0), 10*time.Minute)
+	o.FrameTimeout = cmp.Or(max(o.FrameTimeout, 0), time.Minute)
+	o.StrangerTimeout = cmp.Or(max(o.StrangerTimeout, 0), 5*time.Minute)
+	o.HeartbeatTimeout = cmp.Or(max(o.HeartbeatTimeout, 0), time.Second)
 	if o.Admit == nil {
 		o.Admit = func(net.Conn) error { return nil }
 	}
 	if o.Logger == nil {
-		o.Logger = noLogger{}
+		o.Logger = hclog.NewNullLogger()
 	}
 	return o
 }

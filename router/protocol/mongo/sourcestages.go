@@ -16,12 +16,10 @@ import (
 var nodeStages = []string{"$currentOp", "$listClusterCatalog", "$listLocalSessions", "$planCacheStats", "$querySettings"}
 
 // checkNodeStage checks a pipeline's first stage, if it is one of nodeStages.
-func (c *call) checkNodeStage(stage doc.Raw, name string) error {
+func (c *call) checkNodeStage(name string) error {
 	level, _ := fieldOf(c.get("readConcern"), "level").Str()
 	switch {
 	case !slices.Contains(nodeStages, name):
-	case stage.Len() != 1:
-		return refuse(40323, "A pipeline stage specification object must contain exactly one field.")
 	case c.session.txn != nil:
 		return refuse(codeNotInTransaction, "Stage not supported inside of a multi-document transaction: %s", name)
 	case level != "" && level != "local":

@@ -207,11 +207,8 @@ func runValidate(ctx context.Context, c *call, r *reply) error {
 	r.int32("nIndexes", int(s.indexes))
 	r.int32("nInvalidDocuments", 0)
 	r.bool("valid", true)
-	r.array("warnings")
-	r.string("0", "idb check compares the replicas row by row")
-	r.end()
-	r.array("errors")
-	r.end()
+	r.strings("warnings", "idb check compares the replicas row by row")
+	r.strings("errors")
 	return nil
 }
 
@@ -224,13 +221,12 @@ func (c *call) told(ctx context.Context, steps doc.Raw, collection string) (out 
 	}
 	var docs []any
 	name, options := string(it.Key()), it.Value()
-	if err := c.checkNodeStage(first, name); err != nil {
+	if err := c.checkNodeStage(name); err != nil {
 		return nil, false, err
 	}
 	switch {
 	case name == "$currentOp" && collection == "":
-		out, err = c.currentOpStage(ctx, steps)
-		return out, true, err
+		docs, err = c.currentOpStage(ctx, options)
 	case name == "$collStats" && collection != "":
 		docs, err = c.collStatsStage(ctx, options, collection)
 	case name == "$indexStats" && collection != "":

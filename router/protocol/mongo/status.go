@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -29,26 +30,20 @@ func open(name string) shapes { return shapes{name: anything, "*": anything} }
 
 // counters count what a server has done, in the groups in which mongostat shows them.
 type counters struct {
-	began                                            time.Time
-	insert, query, update, delete, getMore, commands atomic.Int64
-	bytesIn, bytesOut, requests                      atomic.Int64
+	began                       time.Time
+	operations                  [len(countedCommands) + 1]atomic.Int64 // the last one counts all other commands
+	bytesIn, bytesOut, requests atomic.Int64
 }
 
+// countedCommands have counters of their own.
+var countedCommands = [...]string{"insert", "find", "update", "delete", "getMore"}
+
 func (k *counters) count(name string, in, out int) {
-	of := &k.commands
-	switch name {
-	case "insert":
-		of = &k.insert
-	case "find":
-		of = &k.query
-	case "update":
-		of = &k.update
-	case "delete":
-		of = &k.delete
-	case "getMore":
-		of = &k.getMore
+	i := slices.Index(countedCommands[:], name)
+	if i < 0 {
+		i = len(countedCommands)
 	}
-	of.Add(1)
+	k.operations[i].Add(1)
 	k.requests.Add(1)
 	k.bytesIn.Add(int64(in))
 	k.bytesOut.Add(int64(out))
@@ -91,11 +86,8 @@ func runServerStatus(_ context.Context, c *call, r *reply) error {
 	r.int64("numRequests", k.requests.Load())
 	r.end()
 	r.document("opcounters")
-	for _, one := range []struct {
-		name string
-		n    *atomic.Int64
-	}{{"insert", &k.insert}, {"query", &k.query}, {"update", &k.update}, {"delete", &k.delete}, {"getmore", &k.getMore}, {"command", &k.commands}} {
-		r.int64(one.name, one.n.Load())
+	for i, name := range []string{"insert", "query", "update", "delete", "getmore", "command"} {
+		r.int64(name, k.operations[i].Load())
 	}
 	r.end()
 	var mem runtime.MemStats
@@ -144,9 +136,7 @@ func runHostInfo(_ context.Context, _ *call, r *reply) error {
 
 // runGetCmdLineOpts says only whether clients have to log in: the settings themselves are idb's own.
 func runGetCmdLineOpts(_ context.Context, _ *call, r *reply) error {
-	r.array("argv")
-	r.string("0", "idb")
-	r.end()
+	r.strings("argv", "idb")
 	r.document("parsed")
 	r.end()
 	return nil
@@ -172,37 +162,21 @@ func runGetParameter(_ context.Context, c *call, r *reply) error {
 	if asked.Kind() == doc.KindMap {
 		all = truth(fieldOf(asked, "allParameters"))
 	}
-	found := false
-	for _, p := range parameters() {
-		if all || c.named(p.Name) {
-			raw, err := doc.Form2.Marshal(p.Value)
-			if err != nil {
-				return err
-			}
-			if err := r.value(p.Name, raw); err != nil {
-				return err
-			}
-			found = true
-		}
-	}
-	if !found {
+	found := slices.DeleteFunc(parameters(), func(p doc.E) bool { return !all && !c.named(p.Name) })
+	if len(found) == 0 {
 		return refuse(codeInvalidOptions, "no option found to get")
 	}
-	return nil
+	return r.fields(found)
 }
 
 // runGetLog has no lines: the log is where the node was told to write it.
 func runGetLog(_ context.Context, c *call, r *reply) error {
 	switch name, _ := c.list[0].value.Str(); name {
 	case "*":
-		r.array("names")
-		r.string("0", "global")
-		r.string("1", "startupWarnings")
-		r.end()
+		r.strings("names", "global", "startupWarnings")
 	case "global", "startupWarnings":
 		r.int32("totalLinesWritten", 0)
-		r.array("log")
-		r.end()
+		r.strings("log")
 	default:
 		return refuse(codeIllegalOperation, "No log named '%s'", name)
 	}

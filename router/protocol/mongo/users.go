@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 const (
@@ -239,7 +240,7 @@ func runUsersInfo(_ context.Context, c accessCall, r *reply) error {
 		}
 		wanted = func(name string) bool { return slices.Contains(names, name) }
 	}
-	users := []any{}
+	var all []doc.Ordered
 	for _, u := range c.Users {
 		if !wanted(u.Name) {
 			continue
@@ -252,17 +253,13 @@ func runUsersInfo(_ context.Context, c accessCall, r *reply) error {
 		if c.flag("showPrivileges") {
 			d = append(d, doc.E{Name: "inheritedRoles", Value: roles}, doc.E{Name: "inheritedPrivileges", Value: privileges})
 		}
-		raw, err := doc.Form2.Marshal(d)
-		if err != nil {
-			return err
-		}
-		if ok, err := filter.Match(raw, doc.Meta{}); err != nil {
-			return err
-		} else if ok {
-			users = append(users, raw)
-		}
+		all = append(all, d)
 	}
-	return r.fields(doc.Ordered{{Name: "users", Value: users}})
+	users, err := matching(filter, all)
+	if err != nil {
+		return err
+	}
+	return r.value("users", pipeline.Array(users))
 }
 
 // describeRoles returns the references of roles, and the privileges of those that the command's user may see.

@@ -153,11 +153,8 @@ func checkUpdate(update doc.Raw) error {
 // statement has what all writes by a filter have in common. It deletes, until it gets an update.
 func (c *call) statement(ctx context.Context, collection string, f *fields, filter string, multi bool) engine.Statement {
 	st := engine.Statement{
-		Collection: collection, Filter: f.get(filter), Multi: multi, Let: c.get("let"),
+		Collection: collection, Filter: f.checkedMap(filter), Multi: multi, Let: c.get("let"),
 		Collation: f.get("collation"), Sort: f.get("sort"), ArrayFilters: f.get("arrayFilters"), Upsert: f.flag("upsert"),
-	}
-	if st.Filter == nil {
-		st.Filter = doc.EmptyMap()
 	}
 	if st.Err = c.hintStatement(ctx, f.get("hint"), &st); st.Err == nil && !multi {
 		st.Sort, st.Err = naturalSort(st.Sort, f.get("hint"))
