@@ -327,6 +327,15 @@ func (c collection) has(m model) {
 	}
 }
 
+// hasNone reports whether the collection is missing, or has none of some documents.
+func (c collection) hasNone(documents []document) bool {
+	if !slices.ContainsFunc(c.collections(), func(d api.Descriptor) bool { return d.Collection.Name == c.String() }) {
+		return true
+	}
+	stored := ids(c.find(c.String(), "{}"))
+	return !slices.ContainsFunc(documents, func(d document) bool { return slices.Contains(stored, d["_id"]) })
+}
+
 func ids(documents []document) (all []any) {
 	for _, d := range documents {
 		all = append(all, d["_id"])
@@ -350,6 +359,9 @@ func (c collection) judge(m model, probed func(sample.Sample) (collection, bool)
 		report = cmp.Or(report, line)
 	}
 	excuse(w.attempt(func() { c.has(m) }), w.samples...)
+	if report != "" && c.hasNone(m.documents) { // all of it was reported as left out, and the probes need it
+		w.stop(reported, "%s", report)
+	}
 	for _, s := range w.samples {
 		if where, ok := probed(s); ok {
 			excuse(w.attempt(func() { where.script(s.Probe) }), s)
