@@ -394,6 +394,8 @@ func (m *liveCopy) takeOver(ctx context.Context, p *livePart) error {
 		if err := reduceIndexes(ctx, m.db.Collection(p.name), nil); err != nil {
 			return err
 		}
+	} else if err := m.followCap(ctx, p.liveCollection); err != nil { // an existing collection needs the order now
+		return err
 	}
 	return m.savePart(ctx, p)
 }

@@ -24,6 +24,16 @@ var circumstances = []operation{
 	{"promotion and return of the primary", promotion, []string{"stream"}},
 	{"large transaction under a two-way link", largeTransaction, []string{"target of a reference"}},
 	{"changes at both ends of a link", changeBothEnds, []string{"access policy"}},
+	{"live import into an empty collection", liveImportIntoEmpty, []string{"default collation", "capped collection"}},
+}
+
+// liveImportIntoEmpty has a target that was created beforehand, without the source's options.
+func liveImportIntoEmpty(w *world) {
+	source := w.start()
+	target := w.newCluster().items()
+	target.script(sample.Steps{sample.Run("collection create $C")})
+	target.operate("import --once --from " + source.mongoURL(source.database))
+	target.expect(source.snapshot())
 }
 
 // load imports documents. The format of their fields has the number of each as its first argument.
