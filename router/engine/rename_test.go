@@ -159,6 +159,44 @@ func testRenameWaitsForAllGroups(t *testing.T) {
 	expectMark(t, c, "n1", "a", "")
 }
 
+// The names have changed, and no group has reopened the collections yet. So a lagging node gets a read timestamp
+// from before the change, which it must not use to find the old collection.
+func TestReadDoesNotPrecedeRename(t *testing.T) {
+	for how, read := range readsByName {
+		t.Run(how, func(t *testing.T) {
+			InVirtualTime(t, func(t *testing.T) {
+				c := twoMarked(t)
+				a, _ := c.Number("n1", "a", false)
+				b, _ := c.Number("n1", "b", false)
+				c.GoBy(c.Lagging(t))
+				for _, group := range c.Groups {
+					group.SetLeader("n3")
+				}
+				locked := func(f func()) { c.Mu.Lock(); defer c.Mu.Unlock(); f() }
+				locked(func() { c.AutoDrops = false })
+				c.Timeout = 100 * time.Millisecond
+				if err := alterNames(c, renaming("a", "b", api.RenameSwap)); CodeOf(err) != api.CodeOutcomeUnknown {
+					t.Fatalf("the swap is acknowledged before any group has it: %v", err)
+				}
+				locked(func() {
+					for g := range c.Groups {
+						c.ConfirmLocked(placement.CollectionID(a), g)
+						c.ConfirmLocked(placement.CollectionID(b), g)
+					}
+				})
+				c.Timeout = 5 * time.Second
+				if now, err := c.Number("n1", "a", false); now != b {
+					t.Fatalf("the name a has collection %d, %v; want %d", now, err, b)
+				}
+				time.AfterFunc(200*time.Millisecond, func() { locked(c.FinishNamesLocked) })
+				if got, err := read(c, "n3", "a"); got != "b" || err != nil {
+					t.Errorf("the name a gives the documents of %q, %v; want those of b", got, err)
+				}
+			})
+		})
+	}
+}
+
 // A transaction that has read a collection conflicts with its swap, although the other one's versions are as old.
 func TestRenameConflictsWithReads(t *testing.T) { InVirtualTime(t, testRenameConflictsWithReads) }
 

@@ -145,6 +145,7 @@ func (w *renames) begin() int {
 // read finds out which collection has a name: by a get, a query or a scan.
 func (w *renames) read(ctx context.Context, db *client.DB, which, how, mark int) (err error) {
 	c, id, from := db.Collection(w.named(which)), fmt.Sprint("mark", mark), w.begin()
+	began := time.Now()
 	docs := make([]*client.Document, 1)
 	switch how {
 	case 0:
@@ -174,7 +175,8 @@ func (w *renames) read(ctx context.Context, db *client.DB, which, how, mark int)
 	defer w.state.Unlock()
 	at := slices.IndexFunc(w.bindings[from:], func(b [2]string) bool { return b[which] == m.In })
 	if at < 0 {
-		w.anomaly("old name", "%s was read as %q, and a and b were %q meanwhile", w.named(which), m.In, w.bindings[from:])
+		w.anomaly("old name", "%s was read as %q by a %s that began at %s, and a and b were %q meanwhile",
+			w.named(which), m.In, []string{"get", "query", "scan"}[how], began.Format(time.StampMilli), w.bindings[from:])
 	} else if m.In != "" { // a drop takes effect in one group after the other
 		w.oldest = max(w.oldest, from+at)
 	}
