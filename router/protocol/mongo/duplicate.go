@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	keys "github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
@@ -91,7 +92,8 @@ func (c *call) statementError(ctx context.Context, st *engine.Statement, err err
 }
 
 func refuseDuplicate(in string, index, document, other doc.Raw) *Error {
-	d := &duplicateKey{indexKey(index), keyValue(indexKey(index), document, other)}
+	order, _ := collation.New(fieldOf(index, "collation")) // it was checked when the index was created
+	d := &duplicateKey{indexKey(index), keyValue(indexKey(index), order, document, other)}
 	of, collection, _ := mongoName(in)
 	return &Error{Code: codeDuplicateKey, duplicate: d,
 		Text: "E11000 duplicate key error collection: " + of + "." + collection + " index: " + indexName(index) + " dup key: " + shellKey(d.value)}
@@ -124,8 +126,8 @@ func shellKey(values doc.Raw) string {
 }
 
 // keyValue is what a document has in an index's fields: of an array the first element that the
-// other document has too.
-func keyValue(key, document, other doc.Raw) doc.Raw {
+// other document has too, by the index's collation (nil: none).
+func keyValue(key doc.Raw, order *collation.Order, document, other doc.Raw) doc.Raw {
 	var out doc.Ordered
 	shared := sharedKey(key, document, other)
 	for it := key.Iter(); it.Next(); {
@@ -140,7 +142,7 @@ func keyValue(key, document, other doc.Raw) doc.Raw {
 		}
 		if v.Kind() == doc.KindArray && v.Len() > 0 {
 			with, _ := doc.Get(other, path)
-			v = sharedElement(v, with)
+			v = sharedElement(v, with, order)
 		}
 		out = append(out, doc.E{Name: path, Value: v})
 	}
@@ -172,13 +174,21 @@ func sharedKey(key, document, other doc.Raw) []byte {
 }
 
 // sharedElement returns the first element of an array that with is or has, or else its first one.
-func sharedElement(array, with doc.Raw) doc.Raw {
+func sharedElement(array, with doc.Raw, order *collation.Order) doc.Raw {
 	all, others := pipeline.Elements(array), []doc.Raw{with}
 	if with.Kind() == doc.KindArray || len(with) == 0 {
 		others = pipeline.Elements(with)
 	}
-	shared := slices.IndexFunc(all, func(v doc.Raw) bool {
-		return slices.ContainsFunc(others, func(other doc.Raw) bool { return doc.Compare(v, other) == 0 })
-	})
+	keyOf := func(v doc.Raw) string {
+		if order != nil {
+			v = order.Append(nil, v)
+		}
+		return string(doc.AppendOrderedKey(nil, v))
+	}
+	held := map[string]bool{}
+	for _, v := range others {
+		held[keyOf(v)] = true
+	}
+	shared := slices.IndexFunc(all, func(v doc.Raw) bool { return held[keyOf(v)] })
 	return all[max(shared, 0)]
 }

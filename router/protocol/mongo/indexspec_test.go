@@ -2,6 +2,7 @@ package mongo
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -92,7 +93,12 @@ func TestConflicts(t *testing.T) {
 // TestKeyValue: of an array it is the element that both documents have.
 func TestKeyValue(t *testing.T) {
 	a, b := parsed(t, `{"tags":[1,2,3],"x":{"y":5}}`), parsed(t, `{"tags":[4,3]}`)
-	if got := keyValue(parsed(t, `{"tags":1,"x.y":1,"z":1}`), a, b); shown(got) != `{"tags":3,"x.y":5,"z":null}` {
+	if got := keyValue(parsed(t, `{"tags":1,"x.y":1,"z":1}`), nil, a, b); shown(got) != `{"tags":3,"x.y":5,"z":null}` {
 		t.Errorf("the value is %s", shown(got))
+	}
+	index := parsed(t, `{"name":"a_1","key":{"a":1},"collation":{"locale":"en","strength":2}}`)
+	e := refuseDuplicate("shop.c", index, parsed(t, `{"a":["q","y"]}`), parsed(t, `{"a":"Y"}`))
+	if !strings.HasSuffix(e.Text, `dup key: { a: "y" }`) {
+		t.Errorf("under a collation: %s", e.Text)
 	}
 }
