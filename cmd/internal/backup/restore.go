@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/feature"
@@ -273,7 +274,7 @@ type OccupiedError struct {
 }
 
 func (e *OccupiedError) Error() string {
-	return fmt.Sprintf("%s exists and has %d documents (restore it under another name with --into, or drop it first; --again resumes an interrupted restore, with its time as --at)", e.Name, e.Documents)
+	return fmt.Sprintf("%s exists and has %s (restore it under another name with --into, or drop it first; --again resumes an interrupted restore, with its time as --at)", e.Name, display.Plural(int(e.Documents), "document"))
 }
 
 // WrongKeyError says that the files cannot be read with this key.

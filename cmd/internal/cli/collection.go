@@ -363,6 +363,14 @@ func (v collectionView) optionsText() string {
 		add("unique", u)
 	}
 	add("collation", string(v.Collation))
+	if v.CappedBytes > 0 {
+		add("capped-size", fmt.Sprint(v.CappedBytes))
+	} else if v.InsertionOrder {
+		out = append(out, "--insertion-order")
+	}
+	if v.CappedDocuments > 0 {
+		add("capped-documents", fmt.Sprint(v.CappedDocuments))
+	}
 	return orDash(strings.Join(out, " "))
 }
 

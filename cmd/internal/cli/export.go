@@ -19,7 +19,7 @@ func (a *app) exportCommand() *cli.Command {
 		Name: "export", Category: "Collections", ArgsUsage: "[COLLECTION...]",
 		UsageText: "idb export COLLECTION [flags]\nidb export --folder FOLDER [COLLECTION...] [flags]",
 		Usage:     "export collections as JSON, CSV, BSON or Parquet",
-		Description: `Writes a consistent snapshot of a collection, in ID order, to standard output or
+		Description: `Writes a consistent snapshot of a collection, in its order, to standard output or
 to a file (compressed, if its name ends in .gz). A file appears, or replaces the
 old one, only when it is complete. idb import reads every format back.
 

@@ -331,6 +331,7 @@ func TestSession(t *testing.T) {
 	step("import", "ids", "FILES/more-ids.ndjson", "--on-conflict", "merge")
 	step("export", "ids")
 	step("import", "answers", "FILES/answer.json")
+	step("import", "cut", "FILES/cut.json", "--dry-run")
 	step("import", "cut", "FILES/cut.json")
 
 	for _, args := range [][]string{{"aggregate", "people", `[{"$sort":{"name":1}}]`, "-o", "parquet"}, {"aggregate", "people", `[{"$match":{"name":"nobody"}}]`, "-o", "parquet"}, {"export", "people", "--format", "parquet"}} {

@@ -105,14 +105,15 @@ func (f *featureCollection) member() error {
 	if err == nil {
 		_, err = f.accept(":", true)
 	}
-	if err == nil && name == "features" && !f.listed {
+	if err != nil {
+		return err
+	}
+	if name == "features" && !f.listed {
 		_, err = f.accept("[", true)
 		f.array, f.value, f.listed = f.line, false, true
 		return err
 	}
-	if err == nil {
-		_, err = f.accept("", false)
-	}
+	_, err = f.accept("", false)
 	if err == nil {
 		err = f.readValue()
 	}

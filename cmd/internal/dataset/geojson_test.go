@@ -17,7 +17,7 @@ func features(text string, o Options) string {
 		if _, err := r.Next(); err == io.EOF {
 			return fmt.Sprint(r.Info().Format, " ", n, " ", r.Notes())
 		} else if err != nil {
-			return fmt.Sprint(n, " ", err)
+			return fmt.Sprint(n, " ", err, " ", r.Notes())
 		}
 	}
 }
@@ -35,6 +35,7 @@ func TestFeatureCollection(t *testing.T) {
 		{`{"type":"FeatureCollection","features":[` + two + `,`, "2 the FeatureCollection is not closed"},
 		{`{"type":"FeatureCollection","features":[` + feature + feature + `]}`, `1 line 1: found '{'`},
 		{`{"type":"FeatureCollection","features":[` + many + "]}\n" + one, "20001 line 20002: more text follows"},
+		{`{"type":"FeatureCollection","features":[` + two + `],"bb`, "the file ends early []"},
 		{one + "\n" + one, "jsonl 2"},
 		{`{"_id":1,` + one[1:], "jsonl 1"},
 		{`{"type":"Car","features":["radio"]}`, "jsonl 1"},

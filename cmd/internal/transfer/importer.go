@@ -339,6 +339,8 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 		return exit.With(exit.Interrupted, errors.New("interrupted; run the same command again to resume"))
 	case errors.Is(runErr, errStopped):
 		return exit.With(exit.Incomplete, runErr)
+	case errors.As(runErr, new(*cutError)) && m.DryRun:
+		return runErr
 	case errors.As(runErr, new(*cutError)):
 		return fmt.Errorf("%w (the preceding records were imported; run the same command again with a complete file)", runErr)
 	case runErr != nil:
