@@ -64,7 +64,7 @@ func TestInsertionOrderSurvives(t *testing.T) {
 	r.wantOrder("exported", "an export", want)
 
 	r.says(r.run("collection alter exported --capped-size 1MiB --capped-documents 3"), `"cappedDocuments":3`)
-	r.says(r.run("collection list"), "--capped-size 1048576 --capped-documents 3", "--insertion-order")
+	r.says(r.run("collection list"), "--capped-size 1048576", "--capped-documents 3", "--insertion-order")
 	r.wantOrder("exported", "the cap", want[len(want)-3:])
 	tailing, stop := context.WithCancel(ctx)
 	defer stop()
