@@ -142,7 +142,7 @@ func TestGuardedFilesArePrivate(t *testing.T) {
 	}
 }
 
-// A file is private from its creation on: whoever opens it before a change of its mode can go on reading it.
+// A file has mode 0600 from its creation: a descriptor that is opened before a chmod keeps its access.
 func TestNewFilesAreNeverReadable(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "a")
 	fs := new(Spare).Guard(OS())
