@@ -185,7 +185,7 @@ func (r *rule) checkFilters(b *binder) error {
 
 // parseFilter parses a filter without variables. No option of a user's query applies to it.
 func parseFilter(raw doc.Raw) (*query.Filter, error) {
-	f, err := query.ParseFilter(raw, query.Options{Deterministic: true})
+	f, err := query.ParseFilter(raw, query.Options{Deterministic: true, Stored: true})
 	if err != nil {
 		return nil, err
 	}

@@ -103,6 +103,27 @@ func readLngLat(v doc.Raw, extra bool) (pair, error) {
 	return p, err
 }
 
+// Positions counts the positions in a value, without validating it.
+func Positions(v doc.Raw) (n int) {
+	if !isContainer(v) {
+		return 0
+	}
+	if v.Kind() == doc.KindArray && IsPair(v) {
+		return 1
+	}
+	for it := v.Iter(); it.Next(); {
+		n += Positions(it.Value())
+	}
+	if n == 0 && IsPair(v) {
+		return 1
+	}
+	return n
+}
+
+// ParsedBytes estimates the memory that Parse or ParseRegion needs for a value. A position of three bytes
+// becomes an edge, and a share of the tree of boxes.
+func ParsedBytes(v doc.Raw) int { return 512 + 320*Positions(v) }
+
 // Parse reads and validates a stored value: a GeoJSON geometry or a legacy pair.
 func Parse(v doc.Raw) (Shape, error) {
 	s, err := parse(v, true)

@@ -38,7 +38,7 @@ func (p *parser) noteCall(x *expr) {
 }
 
 func (p *parser) noteText(compared bool) {
-	if compared && p.allowance != nil { // the parser of a schema has none
+	if compared {
 		p.allowance.comparesText = true
 	}
 }

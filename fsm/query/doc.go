@@ -29,6 +29,6 @@
 // # Hostile queries
 //
 // A query is refused that is nested too deep, has too many parts, or regular
-// expressions that are too long. Regular expressions that need a backtracking
-// matcher have a time limit for each text.
+// expressions that are too long. Its parsed form is charged to a budget of the request and one
+// of the process (allowance.go). A backtracking match has a limit of steps for each text.
 package query

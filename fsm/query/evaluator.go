@@ -22,6 +22,7 @@ type evaluator struct {
 
 	collator   *collation.Order // nil: strings compare by their bytes
 	fewerSteps int              // Options.MaxSteps
+	stored     bool             // Options.Stored
 
 	// See element.go.
 	loops   int // how many are running
@@ -31,7 +32,7 @@ type evaluator struct {
 
 func (e *evaluator) begin(m *matcher, opts *Options) {
 	e.m, e.now, e.collator = m, opts.Now, opts.collator
-	e.fewerSteps = opts.MaxSteps
+	e.fewerSteps, e.stored = opts.MaxSteps, opts.Stored
 	if cap(e.buf) > keepBuffer {
 		e.buf = nil
 	}

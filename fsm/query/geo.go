@@ -1,7 +1,9 @@
 package query
 
 import (
+	"cmp"
 	"math"
+	"runtime"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/geo"
@@ -25,12 +27,30 @@ func (p *parser) region(at *place, where path, name string, v, beside doc.Raw) (
 	if beside.Len() > 1 {
 		return nil, at.bad(codeBadValue, "%s must be the only operator of its field (combine conditions with $and)", name)
 	}
+	if err := p.allowance.charge(at, geo.ParsedBytes(v)); err != nil {
+		return nil, err
+	}
 	r, err := geo.ParseRegion(v, name == "$geoIntersects")
 	if err != nil {
 		return nil, at.bad(codeBadValue, "%v", err)
 	}
 	p.geospatial = true
 	return &node{op: opGeo, path: where, geo: &geoTest{holds: r.Matches, region: r}}, nil
+}
+
+// holdsAt tests a stored value, which is parsed for that.
+func (t *geoTest) holdsAt(m *matcher, v doc.Raw) bool {
+	const smallGeometry = 2 << 10 // bytes; it needs less than ownParsed
+	if len(v) <= smallGeometry {
+		return t.holds(v)
+	}
+	a := newAllowance(m.eval.stored)
+	defer runtime.KeepAlive(a)
+	if err := a.charge(nil, geo.ParsedBytes(v)); err != nil {
+		m.err = cmp.Or(m.err, err)
+		return false
+	}
+	return t.holds(v)
 }
 
 // askRegion is what a geospatial condition asks of an index by a path.

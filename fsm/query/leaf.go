@@ -20,6 +20,13 @@ func (p *parser) in(at *place, where path, name string, v doc.Raw) (*node, error
 	if p.values += v.Len(); p.values > maxValues {
 		return nil, at.bad(codeBadValue, "the lists of the query have more than %d values", maxValues)
 	}
+	size := valueBytes * v.Len()
+	if p.collator != nil {
+		size += collationGrowth * len(v)
+	}
+	if err := p.allowance.charge(at, size); err != nil {
+		return nil, err
+	}
 	l := &list{values: make([]doc.Raw, 0, v.Len())}
 	for it, i := v.Iter(), 0; it.Next(); i++ {
 		v := it.Value()

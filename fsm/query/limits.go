@@ -213,18 +213,3 @@ func (e *evaluator) items(v doc.Raw) []doc.Raw {
 	}
 	return items(v)
 }
-
-// allowance is what the parsers of one request may still precompute.
-type allowance struct {
-	constants int // bytes of folded constants
-	members   int // values in the lookup tables of $in
-
-	comparesText bool // see Options.ComparesText
-}
-
-// Shared returns options whose parsers have one allowance for precomputed values between them. It is
-// for a request with many parts, such as a pipeline, which one goroutine parses.
-func (o Options) Shared() Options {
-	o.allowance = &allowance{constants: 4 << 20, members: 500_000}
-	return o
-}

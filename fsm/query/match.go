@@ -317,7 +317,7 @@ func (m *matcher) test(n *node, v doc.Raw) bool {
 	case opType:
 		return v != nil && n.types&typeBit(v) != 0
 	case opGeo:
-		return m.eval.poll() && n.geo.holds(v)
+		return m.eval.poll() && n.geo.holdsAt(m, v)
 	case opSize:
 		return v.Kind() == doc.KindArray && int64(v.Len()) == n.rem
 	case opMod:

@@ -439,7 +439,7 @@ func parseRegexCall(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 		if x.args[2] != nil {
 			options = x.args[2].value
 		}
-		re, err := callPattern(at, x.args[1].value, options)
+		re, err := callPattern(at, x.args[1].value, options, p.allowance)
 		if err != nil {
 			return nil, err
 		}
@@ -449,7 +449,7 @@ func parseRegexCall(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 }
 
 // callPattern makes the pattern of a call; nil: the answer is that of null.
-func callPattern(at *place, regex, options doc.Raw) (*pattern, error) {
+func callPattern(at *place, regex, options doc.Raw, a *allowance) (*pattern, error) {
 	text, ok := regex.Str()
 	var own doc.Regex
 	switch {
@@ -483,7 +483,7 @@ func callPattern(at *place, regex, options doc.Raw) (*pattern, error) {
 	if nullish(regex) {
 		return nil, nil
 	}
-	re, err := newPattern(at, text, flags)
+	re, err := newPattern(at, text, flags, a)
 	if err != nil && err.(*Error).Mongo == codeRegexCompile {
 		err.(*Error).Mongo = 51111
 	}
@@ -502,7 +502,7 @@ func opRegexCall(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	re, fixed := x.extra.(*pattern)
 	if !fixed {
 		var err error
-		if re, err = callPattern(x.at, args[1], args[2]); err != nil {
+		if re, err = callPattern(x.at, args[1], args[2], newAllowance(e.stored)); err != nil {
 			return nil, err
 		}
 	}
@@ -512,13 +512,13 @@ func opRegexCall(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		if nothing {
 			return no, nil
 		}
-		ok, err := re.match([]byte(text))
+		ok, err := re.match(&e.meter, []byte(text))
 		return e.bool(ok), err
 	case "$regexFind":
 		if nothing {
 			return null, nil
 		}
-		at, err := re.find(text, 0)
+		at, err := re.find(&e.meter, text, 0)
 		if at == nil || err != nil {
 			return null, err
 		}
@@ -527,7 +527,7 @@ func opRegexCall(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	var all arrayBuilder
 	characters, counted := 0, 0 // of the text up to counted
 	for from := 0; !nothing && from <= len(text) && e.poll(); {
-		at, err := re.find(text, from)
+		at, err := re.find(&e.meter, text, from)
 		if err != nil {
 			return nil, err
 		}

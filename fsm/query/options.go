@@ -37,6 +37,8 @@ type Options struct {
 	MaxSteps int
 	// Functions resolves $plugin. Nil rejects it.
 	Functions Functions
+	// Stored marks a schema or a policy. The memory that other queries use does not make its parsing fail.
+	Stored bool
 
 	collator  *collation.Order // Collation, parsed
 	allowance *allowance       // see Shared
@@ -74,6 +76,8 @@ func newParser(opts Options) (*parser, error) {
 	return &parser{Options: opts}, err
 }
 
+func newStoredParser() *parser { return &parser{Options: Options{Stored: true}.Shared()} }
+
 // collated is a constant as what it is compared with (see evaluator.collated).
 func (p *parser) collated(v doc.Raw) doc.Raw {
 	e := evaluator{collator: p.collator}
@@ -88,7 +92,7 @@ func (p *parser) enter(at *place, depth int) error {
 	if depth > maxDepth {
 		return at.bad(codeOverflow, "the query is nested deeper than %d", maxDepth)
 	}
-	return nil
+	return p.allowance.charge(at, nodeBytes)
 }
 
 // fromJSON reads a query's text.

@@ -4,20 +4,24 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"io"
 	"regexp"
 	"strconv"
 	"strings"
 	"sync"
-	"time"
+	"unicode/utf8"
 
-	"github.com/dlclark/regexp2/v2"
 	"github.com/dlclark/regexp2/v2/syntax"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query/backtrack"
 )
 
-// matchTime is how long one text may take where a pattern needs backtracking.
-const matchTime = 250 * time.Millisecond
+// A search by backtracking may take matchSteps, and matchStepsPerByte for each byte of the text.
+const (
+	matchSteps        = 30_000_000
+	matchStepsPerByte = 16
+)
 
 // pattern is a regular expression as PCRE has them, which MongoDB uses. Go's own
 // engine runs what means the same to both, in time that grows with the text only;
@@ -33,7 +37,7 @@ type pattern struct {
 	literal []byte // literal text: the whole pattern
 
 	once   sync.Once
-	exact  *regexp2.Regexp
+	exact  *backtrack.Program
 	broken error
 }
 
@@ -43,7 +47,7 @@ const (
 	codeRegexCompile = 51091
 )
 
-func newPattern(at *place, text, options string) (*pattern, error) {
+func newPattern(at *place, text, options string, a *allowance) (*pattern, error) {
 	if len(text) > maxPattern {
 		return nil, at.bad(codeRegexCompile, "a regular expression has at most %d bytes, this one has %d", maxPattern, len(text))
 	}
@@ -74,7 +78,18 @@ func newPattern(at *place, text, options string) (*pattern, error) {
 		}
 	}
 	var source string
-	if re.parsed, source = translate(text, re.mode, nil); re.parsed.err == nil && !re.parsed.backtracks {
+	re.parsed, source = translate(text, re.mode, nil)
+	// Go's programs can be far larger than their patterns. A request that has many gets the other engine.
+	size, linearSize := re.sizes()
+	linear := re.parsed.err == nil && !re.parsed.backtracks && re.parsed.instructions <= maxInstructions && linearSize <= a.linear
+	if linear {
+		a.linear -= linearSize
+		size += linearSize
+	}
+	if err := a.charge(at, size); err != nil {
+		return nil, err
+	}
+	if linear {
 		re.fast, _ = regexp.Compile(source)
 	}
 	if re.fast == nil {
@@ -85,6 +100,18 @@ func newPattern(at *place, text, options string) (*pattern, error) {
 	return re, nil
 }
 
+// sizes estimates the bytes of the programs for the backtracking engine and for Go's.
+func (re *pattern) sizes() (backtracking, linear int) {
+	t := re.parsed
+	backtracking = 512 + 128*len(re.text) + 8*t.size
+	linear = 2048 + 128*t.instructions + 8*t.ranges
+	const onePassInstructions = 2000 // an anchored program up to this size has a table of ranges for each instruction
+	if t.anchors && t.instructions < onePassInstructions {
+		linear += 6 * t.instructions * (t.ranges + len(re.text))
+	}
+	return backtracking, linear
+}
+
 func clip(s string) string {
 	if len(s) <= 100 {
 		return s
@@ -93,88 +120,106 @@ func clip(s string) string {
 }
 
 // slow is the backtracking engine, made when it is first needed.
-func (re *pattern) slow() (*regexp2.Regexp, error) {
+func (re *pattern) slow() (*backtrack.Program, error) {
 	re.once.Do(func() {
 		t, source := translate(re.text, re.mode, re.parsed)
 		if re.broken = cmp.Or(re.parsed.err, t.err); re.broken != nil {
 			return
 		}
-		re.exact, re.broken = regexp2.Compile(source)
+		re.exact, re.broken = backtrack.Compile(source)
 		if bad := (*syntax.Error)(nil); errors.As(re.broken, &bad) {
 			bad.Expr = clip(re.text) // not the translation
-		}
-		if re.exact != nil {
-			re.exact.MatchTimeout = matchTime
 		}
 	})
 	return re.exact, re.broken
 }
 
 // usesFast says whether Go's engine gives PCRE's answer for a text.
-func (re *pattern) usesFast(text []byte) bool {
+func (re *pattern) usesFast(m *meter, text []byte) bool {
 	switch {
 	case re.fast == nil:
 		return false
 	case !bytes.HasSuffix(text, []byte("\n")):
 		return true
 	case re.parsed.lineStart && !re.parsed.newline:
-		at := re.fast.FindIndex(text)
+		at := re.findFast(m, text)
 		return at == nil || at[1] < len(text)
 	}
 	return !re.parsed.newline
 }
 
-func (re *pattern) match(text []byte) (bool, error) {
+// mayTakeLong reports whether Go's engine may need more than about a second for a text. It counts that work.
+func (re *pattern) mayTakeLong(m *meter, text []byte) bool {
+	work := re.parsed.instructions * len(text)
+	m.spend(work)
+	return work > 1<<27
+}
+
+func (re *pattern) findFast(m *meter, text []byte) []int {
+	if re.mayTakeLong(m, text) {
+		return re.fast.FindReaderSubmatchIndex(&cancelableText{m, text, re.parsed.instructions})
+	}
+	return re.fast.FindSubmatchIndex(text)
+}
+
+// cancelableText ends early when its evaluation is canceled.
+type cancelableText struct {
+	meter *meter
+	rest  []byte
+	work  int // for each character
+}
+
+func (t *cancelableText) ReadRune() (r rune, size int, err error) {
+	if len(t.rest) == 0 || !t.meter.spend(t.work) {
+		return 0, 0, io.EOF
+	}
+	r, size = utf8.DecodeRune(t.rest)
+	t.rest = t.rest[size:]
+	return r, size, nil
+}
+
+func (re *pattern) match(m *meter, text []byte) (ok bool, err error) {
 	switch {
 	case re.prefix != nil:
 		return bytes.HasPrefix(text, re.prefix), nil
 	case re.literal != nil:
 		return bytes.Contains(text, re.literal), nil
-	case re.usesFast(text):
-		return re.fast.Match(text), nil
+	case !re.usesFast(m, text):
+		at, err := re.findSlow(m, string(text), 0)
+		return at != nil, err
+	case re.mayTakeLong(m, text):
+		ok = re.fast.MatchReader(&cancelableText{m, text, re.parsed.instructions})
+	default:
+		ok = re.fast.Match(text)
 	}
-	exact, err := re.slow()
-	if err != nil {
-		return false, err
-	}
-	ok, err := exact.MatchString(string(text))
-	return ok, re.explain(err)
-}
-
-// explain words an error of the backtracking engine.
-func (re *pattern) explain(err error) error {
-	if err == nil {
-		return nil
-	}
-	why := "needs too many tries"
-	if !errors.Is(err, regexp2.ErrMatchTimeout) && !errors.Is(err, regexp2.ErrBacktrackingStackLimit) {
-		why = err.Error()
-	}
-	return (*place)(nil).failed(codeRegexCompile, "the regular expression %s %s for a text that it met: make it simpler, as by repeating what cannot match in two ways", strconv.Quote(clip(re.text)), why)
+	return ok && m.err == nil, m.err
 }
 
 // find is the first match from an offset on: pairs of offsets of the match and its
 // groups, -1 where a group took no part; nil: none.
-func (re *pattern) find(text string, from int) ([]int, error) {
-	if from == 0 && !re.parsed.emptyLoop && re.usesFast([]byte(text)) {
-		return re.fast.FindStringSubmatchIndex(text), nil
+func (re *pattern) find(m *meter, text string, from int) ([]int, error) {
+	if from == 0 && !re.parsed.emptyLoop && re.usesFast(m, []byte(text)) {
+		at := re.findFast(m, []byte(text))
+		return at, m.err
 	}
+	return re.findSlow(m, text, from)
+}
+
+func (re *pattern) findSlow(m *meter, text string, from int) ([]int, error) {
 	exact, err := re.slow()
 	if err != nil {
 		return nil, err
 	}
-	match, err := exact.FindStringMatchStartingAt(text, from)
-	if match == nil || err != nil {
-		return nil, re.explain(err)
+	if !m.poll() {
+		return nil, m.err
 	}
-	var at []int
-	for _, group := range match.Groups() {
-		if len(group.Captures) == 0 {
-			at = append(at, -1, -1)
-			continue
-		}
-		i, n := group.ByteRange()
-		at = append(at, i, i+n)
+	at, err := exact.Find(text, from, matchSteps+matchStepsPerByte*len(text))
+	if err != nil {
+		const message = "the regular expression %s needs too many tries for a text that it met: make it simpler, as by repeating what cannot match in two ways"
+		return nil, (*place)(nil).failed(codeRegexCompile, message, strconv.Quote(clip(re.text)))
+	}
+	if at == nil {
+		return nil, nil
 	}
 	if re.parsed.reset { // the last group is where the match begins
 		if last := len(at) - 2; at[last] >= 0 {
@@ -202,7 +247,7 @@ func (re *pattern) matchesValue(m *matcher, v doc.Raw) bool {
 			return false
 		}
 	}
-	ok, err := re.match(text)
+	ok, err := re.match(&m.eval.meter, text)
 	if err != nil && m.err == nil {
 		m.err = err
 	}
@@ -241,7 +286,7 @@ func (p *parser) regex(at *place, where path, v, beside doc.Raw) (*node, error) 
 		}
 		x.Options = text
 	}
-	re, err := newPattern(at, x.Pattern, x.Options)
+	re, err := newPattern(at, x.Pattern, x.Options, p.allowance)
 	if err != nil {
 		return nil, err
 	}

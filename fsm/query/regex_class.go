@@ -388,6 +388,8 @@ func (t *translation) set(s charSet, negated bool) fragment {
 			b = appendChar(append(b, '-'), r.hi)
 		}
 	}
+	const propertyRanges = 700 // those of \pL
+	t.ranges += len(s.ranges) + propertyRanges*strings.Count(s.properties, "{")
 	if t.size += len(b); t.size > maxRegexSize {
 		return t.fail("its classes are too large")
 	}

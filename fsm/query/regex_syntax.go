@@ -22,6 +22,7 @@ type translation struct {
 	depth   int  // of groups
 	looking int  // how many of them are look-around assertions
 	size    int  // of the classes written
+	ranges  int  // of characters in them, about
 
 	// first is the finished translation for Go's engine, which knows all groups. It is nil while
 	// that one is made, and set for the backtracking engine.
@@ -34,6 +35,9 @@ type translation struct {
 	lineStart  bool // it differs only for a match that ends after such a line break
 	emptyLoop  bool // Go's engine may choose another match: something repeated can be empty
 	reset      bool // \K
+	anchors    bool // it has \A, or ^ without the option m
+
+	instructions int // of Go's engine, about
 }
 
 // regexMode are the options, which a pattern can change up to the end of a group.
@@ -44,12 +48,16 @@ type fragment struct {
 	text       string
 	empty      bool // it can match the empty string
 	repeatable bool
+	inner      int // instructions of Go's engine, beyond the first
 }
 
 const (
 	maxRegexDepth  = 250   // as in PCRE
 	maxRegexRepeat = 65535 // as in PCRE
 	maxRegexSize   = 1 << 20
+	// maxInstructions is the largest program for Go's engine, which unrolls counted repetitions. No pattern
+	// without those is as large.
+	maxInstructions = 50_000
 )
 
 func translate(pattern string, mode regexMode, first *translation) (*translation, string) {
@@ -65,6 +73,7 @@ func translate(pattern string, mode regexMode, first *translation) (*translation
 	if t.rest != "" {
 		t.fail("unmatched closing parenthesis")
 	}
+	t.instructions = all.inner
 	return t, all.text
 }
 
@@ -145,7 +154,9 @@ func (t *translation) alternatives(branchReset bool) (all fragment, branches int
 			item := t.repeated(t.atom())
 			b.WriteString(item.text)
 			empty = empty && item.empty
+			all.inner += item.inner + 1
 		}
+		all.inner++
 		all.empty, most = all.empty || empty, max(most, t.groups)
 		if branches++; !t.eat("|") {
 			all.text, t.groups = b.String(), most
@@ -210,13 +221,15 @@ func (t *translation) repeated(item fragment) fragment {
 	} else if lazy := !t.quoted && t.eat("?"); lazy != t.mode.ungreedy {
 		text += "?"
 	}
-	return fragment{text: text, empty: item.empty || least == 0}
+	unrolled := (item.inner + 1) * max(least, most, 1)
+	return fragment{text: text, empty: item.empty || least == 0, inner: min(unrolled+max(most-least, 0), maxInstructions+1)}
 }
 
 var errNothingToRepeat = errors.New("a quantifier does not follow a repeatable item")
 
 // assertion is one that the engines write differently. Go's has none if linear is empty.
 func (t *translation) assertion(linear, backtracking string) fragment {
+	t.anchors = t.anchors || linear == `\A`
 	if t.backtracks = t.backtracks || linear == ""; t.first != nil {
 		return fragment{text: backtracking, empty: true}
 	}
@@ -403,7 +416,7 @@ func (t *translation) body(open string, branchReset bool) (group fragment, branc
 	if t.mode, t.depth = outer, t.depth-1; !t.eat(")") {
 		t.fail("missing closing parenthesis")
 	}
-	return fragment{text: open + inner.text + ")", empty: inner.empty, repeatable: true}, branches
+	return fragment{text: open + inner.text + ")", empty: inner.empty, repeatable: true, inner: inner.inner}, branches
 }
 
 // capture numbers a group, and returns how it opens.

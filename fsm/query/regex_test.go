@@ -24,9 +24,9 @@ func TestRegexAsPCRE(t *testing.T) {
 		{`a(?R)?`, "", "a", rejected}, {`(a)\g<1>`, "", "aa", rejected}, {`a(*SKIP)b`, "", "ab", rejected}, {`(*CRLF)a`, "", "a", rejected},
 	} {
 		text, got := c[2], rejected
-		if re, err := newPattern(nil, c[0], c[1]); err == nil {
-			at, err := re.find(text, 0)
-			if matches, _ := re.match([]byte(text)); err != nil || matches != (at != nil) {
+		if re, err := newPattern(nil, c[0], c[1], newAllowance(false)); err == nil {
+			at, err := re.find(new(meter), text, 0)
+			if matches, _ := re.match(new(meter), []byte(text)); err != nil || matches != (at != nil) {
 				t.Errorf("/%s/%s of %q: it matches: %v, at %v, %v", c[0], c[1], text, matches, at, err)
 			}
 			var parts []string
@@ -52,16 +52,16 @@ func FuzzRegex(f *testing.F) {
 	f.Add(`(?<x>a|[^\W\d-])+?\b(?i)\p{Lu}{1,2}$`, "ab C\n")
 	f.Add(`(?mx) ^ (a*) \Q#\E [[:^alpha:]] (?(1)\1|\K)`, "\naa#1aa")
 	f.Fuzz(func(t *testing.T, pattern, text string) {
-		re, err := newPattern(nil, pattern, "")
+		re, err := newPattern(nil, pattern, "", newAllowance(false))
 		if err != nil || !utf8.ValidString(pattern) || !utf8.ValidString(text) {
 			return
 		}
 		if _, err := re.slow(); err != nil {
 			t.Fatalf("only Go's engine accepts %q: %v", pattern, err)
 		}
-		first, err := re.find(text, 0)
+		first, err := re.find(new(meter), text, 0)
 		re.fast = nil
-		second, err2 := re.find(text, 0)
+		second, err2 := re.find(new(meter), text, 0)
 		if err == nil && err2 == nil && !slices.Equal(first, second) || first != nil && first[0] > first[1] {
 			t.Errorf("%q in %q: %v and %v", pattern, text, first, second)
 		}

@@ -257,7 +257,7 @@ func (p *schemaParser) pattern(at *place, text string) (*pattern, error) {
 	if p.refs != nil {
 		text = fromECMAScript(text)
 	}
-	return newPattern(at, text, "")
+	return newPattern(at, text, "", p.allowance)
 }
 
 // decimal converts a number for multipleOf.

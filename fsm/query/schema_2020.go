@@ -49,7 +49,7 @@ func newSchemaParser(p *parser) *schemaParser {
 // ParseSchema reads a JSON Schema of the dialect 2020-12, which may also have MongoDB's keyword bsonType.
 // It loads nothing: a reference to another document is an error.
 func ParseSchema(raw doc.Raw) (*Schema, error) {
-	p := newSchemaParser(&parser{})
+	p := newSchemaParser(newStoredParser())
 	root, err := p.parse(nil, raw, 1)
 	if err == nil {
 		err = p.refs.link()
@@ -57,7 +57,7 @@ func ParseSchema(raw doc.Raw) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Schema{root: root, NamesID: p.refs.applied[root].namesID}, nil
+	return &Schema{root: root, allowance: p.allowance, NamesID: p.refs.applied[root].namesID}, nil
 }
 
 func (p *schemaParser) parse2020(at *place, v doc.Raw, depth int) (s *schema, err error) {

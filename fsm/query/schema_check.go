@@ -15,15 +15,17 @@ import (
 // Schema is a JSON Schema that can explain why a value fails it. It is safe for concurrent use, and
 // refers to the bytes that it was parsed from.
 type Schema struct {
-	root *schema
+	root      *schema
+	allowance *allowance // keeps its memory charged
 	// NamesID reports that a 2020-12 schema has a rule for the field _id of the outermost object.
 	NamesID bool
 }
 
 // ParseMongoSchema reads the value of $jsonSchema.
 func ParseMongoSchema(raw doc.Raw) (*Schema, error) {
-	root, err := new(parser).schema(nil, raw, 1)
-	return &Schema{root: root}, err
+	p := newStoredParser()
+	root, err := p.schema(nil, raw, 1)
+	return &Schema{root: root, allowance: p.allowance}, err
 }
 
 // SchemaFailure is a keyword that a value fails.
@@ -235,7 +237,7 @@ func (c *schemaCheck) holds(r *rule, v doc.Raw, seen []bool, f *SchemaFailure) b
 	case ruleContains:
 		return c.contains(r, v, seen)
 	case ruleMeta:
-		_, err := newSchemaParser(&parser{}).parse(nil, v, 1)
+		_, err := newSchemaParser(newStoredParser()).parse(nil, v, 1)
 		return err == nil
 	case ruleRef, ruleAllOf, ruleAnyOf, ruleOneOf, ruleNot, ruleIf:
 		return c.combine(r, v, seen, f)
@@ -259,8 +261,9 @@ func isInteger(v doc.Raw) bool {
 }
 
 func (c *schemaCheck) match(re *pattern, text []byte) (ok bool) {
-	if c.steps--; c.m.err == nil && (re.fast != nil || c.m.eval.poll()) {
-		ok, c.m.err = re.match(text)
+	c.steps--
+	if c.m.err == nil {
+		ok, c.m.err = re.match(&c.m.eval.meter, text)
 	}
 	return ok
 }

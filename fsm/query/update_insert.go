@@ -67,7 +67,7 @@ func (u *Update) InsertContext(ctx context.Context) (id, body doc.Raw, err error
 // start is the document that a filter describes: of an update that replaces
 // documents, _id only.
 func (u *Update) start() (doc.Raw, error) {
-	p, err := newParser(u.opts)
+	p, err := newParser(u.opts.Shared())
 	if err != nil {
 		return nil, err
 	}

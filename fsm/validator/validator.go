@@ -81,7 +81,7 @@ func (v *Validator) parseFilter() (err error) {
 	if err := checkOperators(v.raw); err != nil {
 		return err
 	}
-	options := query.Options{Foreign: true, Collation: v.collation, Now: time.Now().UTC().Truncate(time.Millisecond)}
+	options := query.Options{Foreign: true, Stored: true, Collation: v.collation, Now: time.Now().UTC().Truncate(time.Millisecond)}
 	v.clause = sync.OnceValues(func() (*clause, error) { return parseClauses(v.raw, "", options) })
 	v.filter, err = query.ParseFilter(v.raw, options)
 	return err

@@ -65,7 +65,7 @@ func parseRequest(spec doc.Raw, with query.Options) (r request, err error) {
 	if filter, ok := doc.Field(spec, "filter"); ok && filter.Kind() != doc.KindMap && filter.Kind() != doc.KindArray {
 		return r, rejected(10065, "filter: expected an object, not %s", filter.Kind().Phrase())
 	} else if filter.Kind() == doc.KindMap && err == nil {
-		if _, err := query.ParseFilter(filter, with); err != nil { // MongoDB's own errors come first
+		if _, err := query.ParseFilter(filter, with.Shared()); err != nil { // MongoDB's own errors come first
 			return r, err
 		}
 	}
@@ -108,7 +108,7 @@ func (r *request) readFilter(o options, name string, with query.Options) *query.
 		o.fail(name, "%s", e.Text)
 		return nil
 	}
-	f, err := query.ParseFilter(raw, with)
+	f, err := query.ParseFilter(raw, with.Shared())
 	if err != nil {
 		o.fail(name, "%v", err)
 	}

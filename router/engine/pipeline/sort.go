@@ -75,7 +75,7 @@ func (s *storeSorted) Next(ctx context.Context) (doc.Raw, error) {
 		return nil, err
 	}
 	s.Close()
-	by, err := query.ParseSort(s.ask.Sort, s.p.env.Query)
+	by, err := query.ParseSort(s.ask.Sort, s.p.env.Query.Shared())
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,186 @@
+package backtrack
+
+import (
+	"fmt"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/dlclark/regexp2/v2/syntax"
+)
+
+// Program is a compiled pattern. Its size follows the pattern's, because repetitions are counted, not unrolled.
+// It is safe for concurrent use.
+type Program struct {
+	first     *instruction
+	groups    int // with the whole match
+	registers int // two for each group, then those of captures in progress and of loops
+}
+
+type opcode uint8
+
+const (
+	opMatch     opcode = iota // the end of the pattern, or of the body of opAtomic or opIfLook
+	opFail                    // never matches
+	opText                    // literal text
+	opGreedy                  // from min to max characters of a class, as many as possible
+	opPossess                 // opGreedy that gives none back
+	opLazy                    // opGreedy that takes as few as possible
+	opGrapheme                // one extended grapheme cluster
+	opAnchor                  // a position, named by anchor
+	opEither                  // next, and after a failure other
+	opOpen                    // a group begins
+	opClose                   // a group ends
+	opReference               // the text of a group
+	opEnter                   // a loop begins
+	opLoop                    // chooses between another iteration (other) and next
+	opIterate                 // counts an iteration
+	opAtomic                  // the first match of body
+	opIfLook                  // next if body matches here, otherwise other
+	opIfGroup                 // next if a group has matched, otherwise other
+	opAdvance                 // if the match fails, no match begins at or before this position
+)
+
+type instruction struct {
+	op                opcode
+	backward          bool // in a lookbehind
+	lazy              bool // of opLoop
+	caseless          bool // of opReference
+	anchor            syntax.NodeType
+	next, other, body *instruction
+	class             class
+	text              string
+	min, max          int
+	group, register   int
+}
+
+// class is a set of characters.
+type class struct {
+	ascii   [2]uint64
+	set     *syntax.CharSet // nil: the class is char, or everything else if negated
+	char    rune
+	negated bool
+}
+
+func newClass(n *syntax.RegexNode) class {
+	c := class{set: n.Set, char: n.Ch, negated: n.IsNotoneFamily()}
+	for r := range rune(utf8.RuneSelf) {
+		if c.lookUp(r) {
+			c.ascii[r/64] |= 1 << (r % 64)
+		}
+	}
+	return c
+}
+
+func (c *class) has(r rune) bool {
+	if r < utf8.RuneSelf {
+		return c.ascii[r/64]&(1<<(r%64)) != 0
+	}
+	return c.lookUp(r)
+}
+
+func (c *class) lookUp(r rune) bool {
+	if c.set != nil {
+		return c.set.Contains(r)
+	}
+	return (r == c.char) != c.negated
+}
+
+var (
+	matched = &instruction{op: opMatch}
+	failed  = &instruction{op: opFail}
+)
+
+// Compile compiles a pattern in the syntax of regexp2. A syntax error is a *syntax.Error.
+func Compile(pattern string) (*Program, error) {
+	tree, err := syntax.Parse(pattern, syntax.ParseOptions{})
+	if err != nil {
+		return nil, err
+	}
+	c := compiler{registers: 2 * tree.Captop}
+	first := c.compile(tree.Root.Children[0], matched) // the root is group 0
+	if c.err != nil {
+		return nil, c.err
+	}
+	return &Program{first: first, groups: tree.Captop, registers: c.registers}, nil
+}
+
+type compiler struct {
+	registers int
+	err       error
+}
+
+func (c *compiler) allocate(registers int) int {
+	c.registers += registers
+	return c.registers - registers
+}
+
+// compile returns the instructions that match a node, and then continue with next.
+func (c *compiler) compile(n *syntax.RegexNode, next *instruction) *instruction {
+	in := &instruction{next: next, backward: n.Options&syntax.RightToLeft != 0}
+	switch n.T {
+	case syntax.NtEmpty:
+		return next
+	case syntax.NtNothing:
+		return failed
+	case syntax.NtConcatenate, syntax.NtGroup: // the children of a lookbehind are reversed already
+		for _, child := range slices.Backward(n.Children) {
+			next = c.compile(child, next)
+		}
+		return next
+	case syntax.NtAlternate:
+		last := len(n.Children) - 1
+		rest := c.compile(n.Children[last], next)
+		for _, child := range slices.Backward(n.Children[:last]) {
+			rest = &instruction{op: opEither, next: c.compile(child, next), other: rest}
+		}
+		return rest
+	case syntax.NtMulti:
+		in.op, in.text = opText, string(n.Str)
+	case syntax.NtOne, syntax.NtNotone, syntax.NtSet:
+		in.op, in.class, in.min, in.max = opPossess, newClass(n), 1, 1
+	case syntax.NtOneloop, syntax.NtNotoneloop, syntax.NtSetloop:
+		in.op, in.class, in.min, in.max = opGreedy, newClass(n), n.M, n.N
+	case syntax.NtOneloopatomic, syntax.NtNotoneloopatomic, syntax.NtSetloopatomic:
+		in.op, in.class, in.min, in.max = opPossess, newClass(n), n.M, n.N
+	case syntax.NtOnelazy, syntax.NtNotonelazy, syntax.NtSetlazy:
+		in.op, in.class, in.min, in.max = opLazy, newClass(n), n.M, n.N
+	case syntax.NtGrapheme:
+		in.op = opGrapheme
+	case syntax.NtBeginning, syntax.NtStart, syntax.NtEndZ, syntax.NtEnd:
+		in.op, in.anchor = opAnchor, n.T
+	case syntax.NtUpdateBumpalong:
+		in.op = opAdvance
+	case syntax.NtRef:
+		in.op, in.group, in.caseless = opReference, n.M, n.Options&syntax.IgnoreCase != 0
+	case syntax.NtCapture:
+		in.op, in.group, in.register = opClose, n.M, c.allocate(1)
+		return &instruction{op: opOpen, register: in.register, next: c.compile(n.Children[0], in)}
+	case syntax.NtLoop, syntax.NtLazyloop:
+		in.op, in.lazy, in.min, in.max, in.register = opLoop, n.T == syntax.NtLazyloop, n.M, n.N, c.allocate(2)
+		in.other = &instruction{op: opIterate, register: in.register, next: c.compile(n.Children[0], in)}
+		return &instruction{op: opEnter, register: in.register, next: in}
+	case syntax.NtAtomic:
+		in.op, in.body = opAtomic, c.compile(n.Children[0], matched)
+	case syntax.NtPosLook:
+		in.op, in.body, in.other = opIfLook, c.compile(n.Children[0], matched), failed
+	case syntax.NtNegLook:
+		in.op, in.body, in.next, in.other = opIfLook, c.compile(n.Children[0], matched), failed, next
+	case syntax.NtExprCond:
+		in.op, in.body = opIfLook, c.compile(n.Children[0], matched)
+		in.next, in.other = c.branches(n.Children[1:], next)
+	case syntax.NtBackRefCond:
+		in.op, in.group = opIfGroup, n.M
+		in.next, in.other = c.branches(n.Children, next)
+	default:
+		c.err = fmt.Errorf("it has an unsupported construct (%d)", n.T)
+	}
+	return in
+}
+
+// branches compiles those of a conditional group. The second is optional.
+func (c *compiler) branches(both []*syntax.RegexNode, next *instruction) (yes, no *instruction) {
+	if len(both) == 1 {
+		return c.compile(both[0], next), next
+	}
+	return c.compile(both[0], next), c.compile(both[1], next)
+}
