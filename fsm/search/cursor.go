@@ -51,6 +51,8 @@ type cursor struct {
 	search *scan.Search
 	keys   index.Range
 	shares int // cursors in the search
+	memory *searchMemory
+	bytes  int // of memory
 
 	buffer   []posting
 	payloads []byte
@@ -71,17 +73,33 @@ func (c *cursor) seek(to docKey) *posting {
 		c.used++
 	}
 	if c.at == len(c.buffer) && !c.last {
-		if c.keys.Point {
-			c.readChunk(to)
-		} else {
-			c.readRange(to)
-		}
-		c.at, c.used, c.last = 0, 0, c.last || c.err != nil
+		c.read(to)
 	}
 	if c.at == len(c.buffer) {
 		return nil
 	}
 	return &c.buffer[c.at]
+}
+
+// read replaces the buffer. The memory of a search exceeds its limit by one buffer at most.
+func (c *cursor) read(from docKey) {
+	switch {
+	case c.memory.err != nil:
+		c.buffer = nil
+	case c.keys.Point:
+		c.readChunk(from)
+	default:
+		c.readRange(from)
+	}
+	const postingBytes = 48
+	bytes := cap(c.payloads) + postingBytes*cap(c.buffer)
+	for i := range c.buffer {
+		bytes += len(c.buffer[i].id)
+	}
+	c.memory.grow(bytes - c.bytes)
+	c.bytes = bytes
+	c.err = cmp.Or(c.err, c.memory.err)
+	c.at, c.used, c.last = 0, 0, c.last || c.err != nil
 }
 
 func (c *cursor) readChunk(from docKey) {
@@ -94,6 +112,10 @@ func (c *cursor) readChunk(from docKey) {
 		c.chunk = minChunk
 	}
 	c.chunk = max(minChunk, min(c.chunk, maxChunk, maxBuffered/c.shares))
+	if cap(c.payloads) > 2*maxBufferedBytes/c.shares { // one document has made it large
+		clear(c.buffer[:cap(c.buffer)])
+		c.payloads = nil
+	}
 	c.buffer, c.payloads, c.last = c.buffer[:0], c.payloads[:0], true
 	start := c.keys.From
 	if from != (docKey{}) {
@@ -133,11 +155,18 @@ func (c *cursor) readRange(from docKey) {
 type cursors []*cursor
 
 func newCursors(s *scan.Search, keys []index.Range) cursors {
-	all := make(cursors, len(keys))
+	all, memory := make(cursors, len(keys)), new(searchMemory)
 	for i := range keys {
-		all[i] = &cursor{search: s, keys: keys[i], shares: len(keys)}
+		all[i] = &cursor{search: s, keys: keys[i], shares: len(keys), memory: memory}
 	}
 	return all
+}
+
+// close releases the memory of the search.
+func (all cursors) close() {
+	if len(all) > 0 {
+		all[0].memory.grow(-all[0].memory.bytes)
+	}
 }
 
 // first returns the first document at or after from that any cursor has.

@@ -32,11 +32,27 @@ type compiler struct {
 	index      *searchIndex // nil: the query is only validated
 	dictionary dictionary
 	leaves     []leaf
+	leafOf     map[leafKey]int // a repeated word is read once
+	expanded   int             // leaves, with the repeated ones
 	clauses    int
 	negated    bool
 }
 
+type leafKey struct {
+	from, to string
+	negated  bool
+}
+
 func (c *compiler) leaf(keys index.Range, docs int64) int {
+	c.expanded++
+	key := leafKey{string(keys.From), string(keys.To), c.negated}
+	if i, ok := c.leafOf[key]; ok {
+		return i
+	}
+	if c.leafOf == nil {
+		c.leafOf = map[leafKey]int{}
+	}
+	c.leafOf[key] = len(c.leaves)
 	c.leaves = append(c.leaves, leaf{keys, docs, c.negated})
 	return len(c.leaves) - 1
 }
@@ -52,7 +68,7 @@ func (c *compiler) count(v value, clauses int) bool {
 	if c.clauses += clauses; c.clauses > maxClauses {
 		v.fail("the query has more than %d words and values", maxClauses)
 	}
-	if len(c.leaves) > maxLeaves {
+	if c.expanded > maxLeaves {
 		v.fail("the query expands to more than %d terms (name fewer paths, or lower maxExpansions)", maxLeaves)
 	}
 	return v.err() == nil
@@ -198,7 +214,7 @@ func (c *compiler) eachQuery(v value, fields []field, fn func(f field, tokens []
 // word returns the variants of a term, and how the most frequent of them is scored. So a rare misspelling does not
 // outrank the word itself.
 func (c *compiler) word(f field, term string, options fuzzy) (variants []variant, s bm25) {
-	if len(c.leaves) > maxLeaves {
+	if c.expanded > maxLeaves {
 		return nil, s
 	}
 	variants = options.variants(c.dictionary, f.name, term)

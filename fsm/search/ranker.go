@@ -136,6 +136,7 @@ func (r *ranker) Search(ctx context.Context, s *scan.Search) error {
 	}
 	slices.SortStableFunc(essential, func(a, b int) int { return cmp.Compare(r.leaves[b].docs, r.leaves[a].docs) })
 	all, queue, c := newCursors(s, keys), hitQueue{search: s}, r.newCandidate()
+	defer all.close()
 	promising := func() bool {
 		score, m := r.evaluate(c)
 		if mutant.On(mutant.SearchSkipsTooMuch) {
@@ -200,10 +201,13 @@ func (r *ranker) Search(ctx context.Context, s *scan.Search) error {
 		if !ok {
 			continue
 		}
-		c.document = document
+		c.document, c.steps = document, 0
 		if score, m := r.evaluate(c); m == yes && queue.add(d, score) && s.First > 0 && credit >= len(essential) {
 			demote()
 			credit = 0
+		}
+		if err := c.tooManySteps(); err != nil {
+			return err
 		}
 	}
 	queue.flush()
@@ -222,8 +226,8 @@ func (r *ranker) Score(d *api.Document, h *scan.Hit) (bool, error) {
 			}
 		}
 		var m match
-		if h.Score, m = r.evaluate(c); m != yes {
-			return false, nil
+		if h.Score, m = r.evaluate(c); m != yes || c.tooManySteps() != nil {
+			return false, c.tooManySteps()
 		}
 	}
 	if r.highlight != nil {

@@ -3,7 +3,6 @@ package search
 import (
 	"encoding/binary"
 	"math"
-	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
 )
@@ -22,6 +21,7 @@ type candidate struct {
 	has      []match
 	payloads [][]byte
 	document func() doc.Raw // nil until all leaves are known
+	steps    int            // that phrases have taken for this document; see maxPhraseSteps
 }
 
 // scorer evaluates a part of a query. Unless all leaves are known, the score is an upper bound. The conversions
@@ -127,75 +127,6 @@ func (q *boolean) score(c *candidate) (score float64, m match) {
 		m = min(m, maybe)
 	}
 	return score, m
-}
-
-// phraseWord is a word of a phrase: the leaves of its variants, and its position in the phrase.
-type phraseWord struct {
-	leaves []int
-	offset int
-	repeat int // the word before it that is the same; -1: none
-}
-
-func phraseScorer(words []phraseWord, slop int, s bm25) scorer {
-	return func(c *candidate) (float64, match) {
-		for _, w := range words {
-			possible := false
-			for _, leaf := range w.leaves {
-				possible = possible || c.has[leaf] != no
-			}
-			if !possible {
-				return 0, no
-			}
-		}
-		if c.document == nil {
-			return s.weight, maybe
-		}
-		frequency, length := phraseFrequency(c, words, slop)
-		if frequency == 0 {
-			return 0, no
-		}
-		return s.score(frequency, length), yes
-	}
-}
-
-// phraseFrequency counts the occurrences of a phrase. One whose words are n moves away from their places counts
-// 1/(n+1), as in Lucene.
-func phraseFrequency(c *candidate, words []phraseWord, slop int) (frequency float64, length uint64) {
-	positions := make([][]int, len(words))
-	for i, w := range words {
-		for _, leaf := range w.leaves {
-			if c.has[leaf] != yes {
-				continue
-			}
-			var distances []byte
-			_, length, distances = readPosting(c.payloads[leaf])
-			for position := 0; len(distances) > 0; {
-				distance, n := binary.Uvarint(distances)
-				position, distances = position+int(distance), distances[max(n, 1):]
-				positions[i] = append(positions[i], position)
-			}
-		}
-		slices.Sort(positions[i])
-	}
-	for {
-		first, least, most := 0, math.MaxInt, math.MinInt
-		for i, w := range words {
-			for w.repeat >= 0 && len(positions[i]) > 0 && positions[i][0] <= positions[w.repeat][0] {
-				positions[i] = positions[i][1:]
-			}
-			if len(positions[i]) == 0 {
-				return frequency, length
-			}
-			start := positions[i][0] - w.offset
-			if most = max(most, start); start < least {
-				first, least = i, start
-			}
-		}
-		if most-least <= slop {
-			frequency += 1 / float64(most-least+1)
-		}
-		positions[first] = positions[first][1:]
-	}
 }
 
 // expression computes a score from the relevance and the document.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil"
 	. "github.com/impossibledb/idb/router/routertest"
 	_ "github.com/impossibledb/idb/router/routertest/link"
 )
@@ -305,6 +306,21 @@ func TestLongDocumentIsIndexedWhole(t *testing.T) {
 	} {
 		if hits, cost, err := c.find(q); len(hits) != 1 || cost.Keys > 20 {
 			t.Errorf("%v after %d entries, %v", hits, cost.Keys, err)
+		}
+	}
+}
+
+func TestRepeatedWordIsReadOnce(t *testing.T) {
+	c := newCorpus(t, 1, searchIndex(t, `{"mappings":{"dynamic":true}}`), `{"t":"`+strings.Repeat("a ", 30_000)+`b"}`, `{"t":"c"}`)
+	for query, want := range map[string]string{
+		`{"text":{"path":"t","query":"` + strings.Repeat("a ", 1000) + `"}}`:     "a",
+		`{"phrase":{"path":"t","query":"` + strings.Repeat("a ", 10) + `b"}}`:    "a",
+		`{"phrase":{"path":"t","query":"b ` + strings.Repeat("a ", 1000) + `"}}`: "",
+	} {
+		var got string
+		allocated := testutil.Allocated(func() { got = outcome(c.find(api.FindRequest{Rank: Value(t, `{"$search":`+query+`}`)})) })
+		if got != want || allocated > 8<<20 {
+			t.Errorf("%.50s: %q, after %d bytes", query, got, allocated)
 		}
 	}
 }

@@ -162,6 +162,7 @@ func newTextRanker(spec doc.Raw, x *index.Index, _ scan.Statistics, o query.Opti
 
 func (r *textRanker) Search(ctx context.Context, s *scan.Search) error {
 	all, queue := newCursors(s, r.keys), hitQueue{search: s}
+	defer all.close()
 	for m := newMerge(all); len(m) > 0 && !queue.failed && ctx.Err() == nil; {
 		d, score := m[0].docKey, 0.0
 		for ; len(m) > 0 && m[0].docKey == d; m.advance() {
