@@ -174,6 +174,12 @@ func (b *backend) Find(ctx context.Context, req *api.FindRequest) (api.FindPage,
 	return findPage(ctx, req, b.s.Find)
 }
 
+// ComparesExactly implements session.ExactComparer.
+func (b *backend) ComparesExactly(collection string) bool {
+	c, ok := b.s.e.Opts.Placement.View().Collection(collection)
+	return ok && c.Policy(api.PolicyCollation) == nil && c.Policy(api.PolicyAccess) == nil
+}
+
 // findPage joins the parts of one response, and retries transient errors.
 func findPage(ctx context.Context, req *api.FindRequest, find findFunc) (api.FindPage, error) {
 	return RetryRead(ctx, func() (*api.FindPage, *api.Error) {

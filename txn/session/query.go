@@ -83,27 +83,64 @@ func (tx *Tx) openLocked(ctx context.Context, op string, req api.FindRequest) (*
 	if err := tx.activeLocked(cur.c.op(op, "")); err != nil {
 		return nil, err
 	}
-	if err := tx.prepareLocked(ctx, cur.c, &cur.req); err != nil {
+	done, err := cur.tryIndexedLocked(ctx)
+	if err != nil {
 		return nil, err
 	}
-	if err := cur.fetchLocked(ctx); err != nil {
-		return nil, tx.readErrorLocked(op, cur.c, err)
+	if !done {
+		if err := tx.prepareLocked(ctx, cur.c, &cur.req, slices.Collect(cur.c.writes.values())); err != nil {
+			return nil, err
+		}
+		if err := cur.fetchLocked(ctx); err != nil {
+			return nil, tx.readErrorLocked(op, cur.c, err)
+		}
 	}
 	tx.cursors = append(tx.cursors, cur)
 	return cur, nil
 }
 
-// prepareLocked gives a query the read timestamp and the transaction's own writes.
-func (tx *Tx) prepareLocked(ctx context.Context, c *collection, req *api.FindRequest) error {
-	var own []*pendingDoc
-	var ids []string
-	for p := range c.writes.values() {
-		if strings.HasPrefix(p.id, req.Prefix) {
-			own, ids = append(own, p), append(ids, p.id)
-		}
+// tryIndexedLocked runs the query with only the writes that can match (see ownindex.go). If done is false, the
+// query must run with all of them.
+func (cur *Cursor) tryIndexedLocked(ctx context.Context) (done bool, err error) {
+	tx, c := cur.tx, cur.c
+	own, ok, err := tx.candidatesLocked(ctx, c, &cur.req)
+	if err != nil || !ok {
+		return false, err
 	}
+	exact := tx.comparesExactly(&cur.req)
+	for range 2 {
+		if err := tx.prepareLocked(ctx, c, &cur.req, slices.Clone(own)); err != nil {
+			return false, err
+		}
+		err := cur.fetchLocked(ctx) // it may fail at a version that the transaction has replaced
+		missed := c.missedBy(cur.page.Docs, own)
+		whole := err == nil && !cur.hasNextPage() && tx.comparesExactly(&cur.req) == exact
+		if whole && len(missed) == 0 {
+			return true, nil
+		}
+		cur.page, cur.fetched, cur.uses = api.FindPage{}, 0, nil
+		if !whole {
+			break
+		}
+		own = append(own, missed...)
+	}
+	return false, nil
+}
+
+// fetchOwnLocked reads the stored versions that the values of some writes depend on.
+func (tx *Tx) fetchOwnLocked(ctx context.Context, c *collection, own []*pendingDoc) error {
+	ids := make([]string, len(own))
+	for i, p := range own {
+		ids[i] = p.id
+	}
+	return tx.fetchLocked(ctx, c, ids)
+}
+
+// prepareLocked gives a query the read timestamp and writes of the transaction. It reorders own.
+func (tx *Tx) prepareLocked(ctx context.Context, c *collection, req *api.FindRequest, own []*pendingDoc) error {
+	own = slices.DeleteFunc(own, func(p *pendingDoc) bool { return !strings.HasPrefix(p.id, req.Prefix) })
 	slices.SortFunc(own, func(a, b *pendingDoc) int { return cmp.Compare(a.position, b.position) })
-	if err := tx.fetchLocked(ctx, c, ids); err != nil {
+	if err := tx.fetchOwnLocked(ctx, c, own); err != nil {
 		return err
 	}
 	if err := tx.snapshotLocked(ctx); err != nil {

@@ -97,6 +97,10 @@ type collection struct {
 	locked   []string          // an empty ID is the whole collection
 	missing  bool              // a read found no collection
 	found    bool              // it existed during the transaction, even if the read set has nothing of it
+	// indexes serve the queries on writes, by path. changed lists the writes in order, once there is one.
+	indexes map[string]*ownIndex
+	changed []*pendingDoc
+
 	// recreates says that a document was deleted and written again.
 	recreates bool
 	// unsettled has the documents that were read under a lock and not yet at the read timestamp, each with

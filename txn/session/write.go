@@ -72,6 +72,7 @@ func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) err
 			err := tx.growLocked(op, 0, len(item.Body)+len(item.Paths)-len(last.Body)-len(last.Paths))
 			if err == nil {
 				*last, p.evaluated = item, false
+				c.noteChange(p)
 			}
 			return err
 		}
@@ -101,6 +102,7 @@ func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) err
 	}
 	c.binding.Creates = c.binding.Creates || Creates(item.Op)
 	p.items, p.evaluated = append(p.items, item), false
+	c.noteChange(p)
 	return nil
 }
 
