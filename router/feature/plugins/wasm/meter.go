@@ -130,7 +130,7 @@ func (m *functionMeter) function(sig signature) []byte {
 	if m.locals > maxLocals {
 		m.fail("the module has %d locals in a function; the limit is %d", m.locals, maxLocals)
 	}
-	instructions, maxOperands := 0, 0
+	instructions, maxOperands, bytesBefore := 0, 0, m.compilerBytes
 	for ; len(m.labels) > 0 && m.err == nil; instructions++ {
 		if m.uncharged >= maxUncharged {
 			m.body, m.uncharged = m.adjust(m.body, globalFuel, opI32Sub, m.uncharged), 0
@@ -141,7 +141,8 @@ func (m *functionMeter) function(sig signature) []byte {
 	complexity := m.joins * (m.locals + m.globals + maxOperands + 1)
 	m.complexity += complexity
 	m.squaredBlocks += m.blocks * m.blocks
-	if complexity > maxFunctionComplexity || m.complexity > maxModuleComplexity || m.squaredBlocks > maxSquaredBlocks {
+	tooLarge := m.compilerBytes-bytesBefore > maxFunctionCompilerBytes || m.compilerBytes > maxModuleCompilerBytes
+	if tooLarge || complexity > maxFunctionComplexity || m.complexity > maxModuleComplexity || m.squaredBlocks > maxSquaredBlocks {
 		m.fail("the module is too complex to compile; split its largest functions, or build it with optimization")
 	}
 
@@ -166,6 +167,7 @@ func (m *functionMeter) instruction() {
 		m.uncharged++
 	}
 	m.operands += stackEffect(op)
+	m.compilerBytes += compilerBytes(op)
 	switch {
 	case op >= opFirstNumeric && op <= opLastNumeric, op == opUnreachable, op == opNop, op == opDrop, op == opSelect:
 		m.emit(op)
@@ -346,6 +348,25 @@ func stackEffect(op byte) int {
 		return -2
 	}
 	return 0
+}
+
+// compilerBytes is about how much wazero allocates to compile an instruction. One that can trap, or that treats
+// NaN and large numbers specially, becomes several blocks of machine code.
+func compilerBytes(op byte) int64 {
+	within := func(first, last byte) bool { return op >= first && op <= last }
+	switch {
+	case within(0xa8, 0xab), within(0xae, 0xb1), op == opPrefix: // conversions to integers, and bulk instructions
+		return 10 << 10
+	case within(opFirstLoad, opLastStore), op == opCallIndirect, op == opMemoryGrow:
+		return 5 << 10
+	case within(0x6d, 0x70), within(0x7f, 0x82): // integer division
+		return 5 << 10
+	case within(0x96, 0x98), within(0xa4, 0xa6), op == 0xb5, op == 0xba: // min, max, copysign, and conversions of uint64
+		return 3 << 10
+	case op == opCall, op == opMemorySize:
+		return 2 << 10
+	}
+	return 512
 }
 
 // featureOf names the proposal that an unsupported opcode belongs to.

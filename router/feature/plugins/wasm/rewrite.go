@@ -24,6 +24,10 @@ const (
 	maxModuleComplexity   = 100_000_000
 	// Register allocation takes up to 20 ns times the square of a function's blocks. This bounds their sum.
 	maxSquaredBlocks = 1_500_000_000
+	// These bound what the compiler allocates (see compilerBytes). It reuses that memory for the next function,
+	// and keeps about a hundredth as machine code.
+	maxFunctionCompilerBytes = 768 << 20
+	maxModuleCompilerBytes   = 24 << 30
 )
 
 const (
@@ -95,6 +99,7 @@ type rewriter struct {
 	memoryBytes   int // at the start
 	complexity    int
 	squaredBlocks int
+	compilerBytes int64
 	exported      map[string]bool
 }
 

@@ -76,6 +76,8 @@ func TestRejectedModules(t *testing.T) {
 		{minimal("\x01\xff\xff\xff\x7f\x7f", ""), "locals in a function"},
 		{minimal("\x01\x88\x27\x7f", strings.Repeat("\x02\x40\x0b", 1000)), "too complex"},
 		{minimal("\x00", strings.Repeat("\x03\x40\x0b", 20_000)), "too complex"},
+		{minimal("\x00", "\x41\x00"+strings.Repeat("\xb2\xa9", 500_000)+"\x1a"), "too complex"},
+		{minimal("\x00", "\x41\x00"+strings.Repeat("\x28\x00\x00", 300_000)+"\x1a"), "too complex"},
 		{withCode(strings.Repeat("const 1 ", 3000) + strings.Repeat("call $recurse ", 3000) + "return"), "too complex"},
 	} {
 		_, err := r.Compile(t.Context(), tc.code)
