@@ -19,7 +19,15 @@ const PeerVersion = 1
 type PeerHandler func(ctx context.Context, body []byte) ([]byte, error)
 
 // Handle registers the handler of a peer request. It must be called before the node serves.
-func (r *Router) Handle(kind api.Kind, h PeerHandler) { r.handlers[kind] = h }
+func (r *Router) Handle(kind api.Kind, h PeerHandler) {
+	r.handlers[kind] = func(ctx context.Context, body []byte) (response []byte, err error) {
+		err = r.Guard("a request from another node", func() error {
+			response, err = h(ctx, body)
+			return err
+		})
+		return response, err
+	}
+}
 
 // PeerHandlers returns the registered handlers.
 func (r *Router) PeerHandlers() map[api.Kind]PeerHandler { return r.handlers }

@@ -6,11 +6,13 @@ import (
 	"crypto/rand"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/trace"
 	"github.com/impossibledb/idb/client/workers"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/memory"
@@ -104,6 +106,7 @@ type Router struct {
 	Background context.Context
 	stop       context.CancelFunc
 	bg         sync.WaitGroup
+	panics     atomic.Uint64
 
 	handlers map[api.Kind]PeerHandler // written only while the node starts
 	clocks   *LeaderCall[*GroupOnly, clockResponse]
@@ -147,6 +150,10 @@ func (r *Router) Close() {
 	r.Workers.Close()
 }
 
+// BeginTrace begins the span of a client's request, and adds it to the context. The span is nil if the request is
+// not traced. traceparent and collection may be empty.
+type BeginTrace func(ctx context.Context, traceparent, name, collection string) (context.Context, *trace.Span)
+
 // Send delivers one part of a streamed response.
 type Send func(part api.Message) error
 
@@ -167,23 +174,34 @@ func (r *Router) ReadyView() (*placement.View, *api.Error) {
 }
 
 // Parallel runs f for 0 … n-1 and waits for all calls. The common case, n = 1, uses no other goroutine.
+// If a call panics, so does Parallel, after the others have returned.
 func (r *Router) Parallel(n int, f func(i int)) {
 	if n == 1 {
 		f(0)
 		return
 	}
 	var all sync.WaitGroup
+	var panicked atomic.Pointer[relayed]
+	call := func(i int) {
+		defer all.Done()
+		defer func() {
+			if p := recover(); p != nil {
+				panicked.Store(withStack(p))
+			}
+		}()
+		f(i)
+	}
+	all.Add(n)
 	for i := 1; i < n; i++ {
-		all.Add(1)
-		r.Workers.Run(func() {
-			defer all.Done()
-			f(i)
-		})
+		r.Workers.Run(func() { call(i) })
 	}
 	if n > 0 {
-		f(0)
+		call(0)
 	}
 	all.Wait()
+	if p := panicked.Load(); p != nil {
+		panic(p)
+	}
 }
 
 // Micros is the time since start, for costs.

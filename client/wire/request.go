@@ -19,8 +19,7 @@ import (
 // cancels, when the request's time is up, or when the connection is gone
 // (but see Finisher).
 //
-// A panic is not caught: it is a bug, and a node that goes on with half of a
-// change in memory is worse than one that starts again.
+// The server does not recover from a panic. The handler knows whether it can go on after one.
 type Handler interface {
 	ServeWire(ctx context.Context, req *Request, resp *Responder)
 }

@@ -198,7 +198,8 @@ func (j *Job) execute(ctx context.Context, kind JobKind) error {
 			var err error = api.Refuse(api.CodeQueryEnded, "job %s was canceled", j.ID)
 			state := api.JobCanceled
 			if active.State == api.JobRunning {
-				state, err = api.JobFailed, kind.Run(ctx, j)
+				state = api.JobFailed
+				err = j.e.Guard("job "+j.ID, func() error { return kind.Run(ctx, j) })
 			}
 			if err := j.decide(ctx, state, err); err != nil {
 				return err

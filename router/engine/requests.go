@@ -97,7 +97,28 @@ func (s *Session) findForClient(ctx context.Context, req *api.FindRequest, send 
 
 // FindPage returns one response of a query with its parts joined. It retries transient errors.
 func (s *Session) FindPage(ctx context.Context, req *api.FindRequest) (*api.FindPage, error) {
-	page, err := pageOf((&backend{s: s}).Find(ctx, req))
+	return s.FindPageWithin(ctx, req, func(context.Context, int) error { return nil })
+}
+
+// Charge is called with the size of a result whenever it has grown. An error ends the query.
+type Charge func(ctx context.Context, bytes int) error
+
+// FindPageWithin is FindPage for a caller that charges the result to a budget.
+func (s *Session) FindPageWithin(ctx context.Context, req *api.FindRequest, charge Charge) (*api.FindPage, error) {
+	page, err := pageOf(findPage(ctx, req, func(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
+		size := 0
+		last, e := s.Find(ctx, req, func(part api.Message) error {
+			size += pageBytes(part.(*api.FindPage))
+			return cmp.Or(charge(ctx, size), send(part))
+		})
+		if e != nil {
+			return nil, e
+		}
+		if err := charge(ctx, size+pageBytes(last)); err != nil {
+			return nil, s.toError(err)
+		}
+		return last, nil
+	}))
 	if err == nil {
 		s.observeFind(req, page)
 	}
@@ -178,4 +199,14 @@ func (s *Session) Unlock(ctx context.Context, req *api.UnlockRequest) *api.Error
 		return nil, nil
 	})
 	return e
+}
+
+// pageBytes is about the memory of a page.
+func pageBytes(page *api.FindPage) int {
+	const documentBytes = 96
+	size := len(page.Values)
+	for i := range page.Docs {
+		size += documentBytes + len(page.Docs[i].ID) + len(page.Docs[i].Body)
+	}
+	return size
 }

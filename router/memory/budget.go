@@ -13,16 +13,20 @@ import (
 // So no cycle can form. Large expressions wait last of all, for the slots of fsm/query.
 type Budget struct {
 	Messages *Pool // large requests of MongoDB's protocol, from before they are read until they are served
-	Writes   *Pool // documents that writes return
-	Reads    *Pool // documents that gets return
+	// LargeResults are the results of HTTP requests that Results has no room for, until they are sent.
+	LargeResults *Pool
+	Writes       *Pool // documents that writes return
+	Reads        *Pool // documents that gets return
 
 	// No request waits for these.
 	Pages        *Pool // what scans and finds gather for one response
+	Results      *Pool // results of HTTP requests, while they are small or wait for LargeResults
 	Operators    *Pool // what sorts, groups, joins and other stages hold
 	Transactions *Pool // what open transactions keep between requests
 
 	Live          *Pool // live queries and their results
 	LiveBaselines *Pool // what their subscriptions remember of the results that clients have
+	LivePatches   *Pool // the patches of deliveries, until they are sent
 }
 
 // NewBudget returns a budget with responseBytes for Reads, and as much for Writes.
@@ -30,7 +34,8 @@ func NewBudget(responseBytes int64) Budget {
 	return Budget{
 		Messages: NewPool(256 << 20), Writes: NewPool(responseBytes), Reads: NewPool(responseBytes),
 		Pages: NewPool(4 * responseBytes), Operators: NewPool(256 << 20), Transactions: NewPool(256 << 20),
-		Live: NewPool(512 << 20), LiveBaselines: NewPool(128 << 20),
+		Live: NewPool(512 << 20), LiveBaselines: NewPool(128 << 20), LivePatches: NewPool(320 << 20),
+		Results: NewPool(192 << 20), LargeResults: NewPool(256 << 20),
 	}
 }
 

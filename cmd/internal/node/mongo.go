@@ -59,6 +59,7 @@ func (n *Node) serveMongo() {
 		Running:     n.running,
 		PlanCaches:  n.planCaches,
 		Observe:     n.metrics.observeMongo,
+		Trace:       n.protocolTracing(),
 
 		ReplicaSet:       n.cfg.MongoReplicaSet,
 		Address:          cmp.Or(n.cfg.AdvertiseMongoAddr, n.MongoAddr()),

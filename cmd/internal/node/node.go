@@ -385,7 +385,10 @@ func (n *Node) serve() {
 	n.bg.Go(func() { _ = n.clients.Serve(n.inside) }) // it ends when the clients' server does
 	n.serveMongo()
 	gate := n.gate()
-	n.httpAPI = httpapi.New(httpapi.Options{Engine: n.engine, Gate: gate, Native: n.clients, Origins: n.cfg.HTTPOrigins, KnownHost: n.knownHost, Version: Version})
+	n.httpAPI = httpapi.New(httpapi.Options{
+		Engine: n.engine, Gate: gate, Native: n.clients, Origins: n.cfg.HTTPOrigins, KnownHost: n.knownHost, Version: Version,
+		Trace: n.protocolTracing(),
+	})
 	n.http = serveHTTP(n.httpPort, n.cfg.TLS, n.metrics, n.ready, gate, n.httpAPI, n.scim(gate), n.dashboard(gate))
 }
 

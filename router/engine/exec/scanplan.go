@@ -237,6 +237,11 @@ func (o *shardScan) Close() {
 
 // readChunk reads this node's replica if that can serve the timestamp, and the leader otherwise.
 func (s *scanExecution) readChunk(ctx context.Context, q *scan.Span) (c chunk) {
+	defer func() {
+		if p := recover(); p != nil {
+			c = chunk{err: s.r.Panicked("a scan", p)}
+		}
+	}()
 	if local, ok := s.r.localSnapshot(q, footprint(q)); ok {
 		if page, err := q.Chunk(local); err == nil { // otherwise the leader reports the error
 			c.page = page

@@ -63,11 +63,16 @@ func (j job) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, e
 		return nil, false, err
 	}
 	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.Go(func() error { return r.capture(ctx) })
-	tasks.Go(func() error { return r.collectTombstones(ctx) })
+	start := func(task func(context.Context) error) {
+		tasks.Go(func() error {
+			return r.e.Guard("a link", func() error { return task(ctx) })
+		})
+	}
+	start(r.capture)
+	start(r.collectTombstones)
 	for i := range r.links.All {
 		if link := &r.links.All[i]; !link.Outgoing && link.Exists() {
-			tasks.Go(func() error { return newPuller(r, link).run(ctx) })
+			start(newPuller(r, link).run)
 		}
 	}
 	return nil, false, tasks.Wait()

@@ -66,7 +66,11 @@ func (s *Service) startLoading(r *api.PluginRelease) *module {
 	m := &module{done: make(chan struct{})}
 	started := s.e.Go(func(ctx context.Context) {
 		defer close(m.done)
-		compiled, err := s.fetch(ctx, r)
+		var compiled *wasm.Module
+		err := s.e.Guard("loading a plugin", func() (err error) {
+			compiled, err = s.fetch(ctx, r)
+			return err
+		})
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if m.compiled.Store(compiled); err != nil {

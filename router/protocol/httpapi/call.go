@@ -40,7 +40,11 @@ type call struct {
 	fingerprint hash.Hash       // of a request with an idempotency key; nil: it has none
 	collections []string        // that its operations name, besides the path's
 	unfinished  bool            // a retry under the same key may do more, so the response is not kept
-	charged     int64           // bytes of the memory budget
+	responding  bool            // the status has been sent
+
+	// Bytes of the memory budget.
+	charged             int64 // for the body, of Messages
+	result, largeResult int64 // see hold
 }
 
 // observe raises the commit token to a timestamp that the request has written or read at.
@@ -48,7 +52,12 @@ func (c *call) observe(ts uint64) { c.token = max(c.token, ts) }
 
 func (c *call) now() uint64 { return uint64(c.server.o.Engine.Opts.Clock.Now()) }
 
-func (c *call) release() { c.server.o.Engine.Memory.Messages.Release(c.charged) }
+func (c *call) release() {
+	budget := &c.server.o.Engine.Memory
+	budget.Messages.Release(c.charged)
+	budget.Results.Release(c.result)
+	budget.LargeResults.Release(c.largeResult)
+}
 
 // writeHeader sends the status and the headers that every response has.
 func (c *call) writeHeader(mediaType string) {
@@ -65,6 +74,7 @@ func (c *call) writeHeader(mediaType string) {
 	if mediaType != "" {
 		h["Content-Type"] = []string{mediaType}
 	}
+	c.responding = true
 	c.w.WriteHeader(c.status)
 }
 

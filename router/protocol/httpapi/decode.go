@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"encoding"
@@ -18,7 +17,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -209,58 +207,6 @@ func (s *requestShape) decodeBody(ctx context.Context, c *call, into reflect.Val
 		c.charged = read
 	}
 	return invalid("the body", err)
-}
-
-// openBody waits until the memory budget has room for the body, and returns a reader of at most limit bytes.
-func (c *call) openBody(ctx context.Context, limit int64) (io.Reader, error) {
-	size := c.r.ContentLength
-	if size > limit {
-		return nil, bodyTooLarge(limit)
-	}
-	var body io.Reader = http.MaxBytesReader(c.w, c.r.Body, limit)
-	if c.fingerprint != nil {
-		body = io.TeeReader(body, c.fingerprint)
-	}
-	if size < 0 { // chunked
-		buffered := bufio.NewReaderSize(body, smallBody)
-		if _, err := buffered.Peek(smallBody); err == nil {
-			size = limit
-		}
-		body = buffered
-	}
-	if size > smallBody {
-		if !c.server.o.Engine.Memory.Messages.Wait(ctx, size) {
-			return nil, ctx.Err()
-		}
-		c.charged = size
-		body = &pacedBody{Reader: body, control: http.NewResponseController(c.w), began: time.Now(), size: size}
-	}
-	return body, nil
-}
-
-// pacedBody fails once a body has fallen behind the pace that would complete it in transferTime. So a client
-// cannot hold the memory budget by announcing a size and sending little.
-type pacedBody struct {
-	io.Reader
-	control    *http.ResponseController
-	began      time.Time
-	size, read int64
-}
-
-func (b *pacedBody) Read(p []byte) (int, error) {
-	const grace = 5 * time.Second
-	if b.read < b.size { // after the body, the server reads without a deadline to notice a disconnect
-		_ = b.control.SetReadDeadline(b.began.Add(grace + time.Duration(b.read)*(transferTime/time.Duration(b.size))))
-	}
-	n, err := b.Reader.Read(p)
-	if b.read += int64(n); err == io.EOF {
-		b.size = b.read
-	}
-	return n, err
-}
-
-func bodyTooLarge(limit int64) error {
-	return api.Refuse(api.CodeFrameTooLarge, "the body has more than %d MiB (split it into several requests)", limit>>20)
 }
 
 var (

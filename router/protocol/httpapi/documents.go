@@ -106,7 +106,7 @@ func getDocument(ctx context.Context, c *call, in *getRequest) (*document, error
 		c.status = http.StatusNotModified
 		return nil, nil
 	}
-	return d, nil
+	return d, c.hold(ctx, 3*len(d.Body)) // with its JSON
 }
 
 func (a *atDocument) subject() router.Subject {

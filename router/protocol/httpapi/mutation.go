@@ -46,13 +46,17 @@ func mutation[In mutationRequest, Out any](pattern, id, summary string, handle f
 		if err != nil {
 			return err
 		}
-		run := func(ctx context.Context, key string) error {
-			return c.mutate(ctx, key, func() ([]byte, error) { return encode(handle(ctx, c, in)) })
+		if (*in).writes() {
+			return c.server.write(ctx, func(ctx context.Context) error {
+				return c.mutate(ctx, (*in).idempotencyKey(), func() ([]byte, error) { return encode(handle(ctx, c, in)) })
+			})
 		}
-		if !(*in).writes() {
-			return run(ctx, "")
+		c.attempt, err = c.session.NewAttempt(ctx, engine.Idempotency{Collection: c.r.PathValue("collection")})
+		if err != nil {
+			return err
 		}
-		return c.server.write(ctx, func(ctx context.Context) error { return run(ctx, (*in).idempotencyKey()) })
+		out, err := handle(ctx, c, in)
+		return respond(c, out, err)
 	}
 	return r
 }

@@ -99,7 +99,7 @@ func (o *readOptions) read(ctx context.Context, c *call, req api.FindRequest) (*
 	case o.Level == "snapshot":
 		req.Level, req.NotBefore = api.LevelSnapshot, c.token
 	}
-	page, err := c.session.FindPage(ctx, &req)
+	page, err := c.session.FindPageWithin(ctx, &req, c.hold)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -268,8 +268,14 @@ func aggregate(ctx context.Context, c *call, in *aggregateRequest) (*aggregateRe
 		req.Job = hex.EncodeToString(c.attempt.ID.Random[:])
 	}
 	out := &aggregateResult{Documents: []object{}}
+	size := 0
 	collect := func(part api.Message) error {
-		for it := doc.Raw(part.(*api.AggregatePage).Results).Iter(); it.Next(); {
+		results := doc.Raw(part.(*api.AggregatePage).Results)
+		size += len(results) + itemBytes*results.Len()
+		if err := c.hold(ctx, size); err != nil {
+			return err
+		}
+		for it := results.Iter(); it.Next(); {
 			out.Documents = append(out.Documents, object(it.Value()))
 		}
 		return nil

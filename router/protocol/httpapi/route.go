@@ -42,11 +42,7 @@ func routes() []*route {
 func endpoint[In, Out any](pattern, id, summary string, handle func(context.Context, *call, *In) (*Out, error)) *route {
 	r := rawEndpoint(pattern, id, summary, jsonType, func(ctx context.Context, c *call, in *In) error {
 		out, err := handle(ctx, c, in)
-		body, err := encode(out, err)
-		if err == nil {
-			c.send(jsonType, body)
-		}
-		return err
+		return respond(c, out, err)
 	})
 	r.response = reflect.TypeFor[Out]()
 	return r

@@ -33,6 +33,8 @@ type Options struct {
 	KnownHost func(host string) bool
 	// Version is the program's, for the OpenAPI document.
 	Version string
+	// Trace is called for every request but the streaming ones. Nil traces nothing.
+	Trace router.BeginTrace
 }
 
 // Server is the handler of the API.
@@ -117,7 +119,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Server) serve(w http.ResponseWriter, r *http.Request, res resource) {
 	c := &call{server: s, w: w, r: r, status: http.StatusOK}
 	defer c.release()
-	if err := s.dispatch(c, res); err != nil {
+	err := s.o.Engine.Guard("the request", func() error { return s.dispatch(c, res) })
+	switch {
+	case err != nil && c.responding: // the client must not take a part for the whole
+		panic(http.ErrAbortHandler)
+	case err != nil:
 		c.fail(err)
 	}
 }
@@ -157,7 +163,23 @@ func (s *Server) dispatch(c *call, res resource) error {
 	if route.streaming {
 		return s.stream(c, route)
 	}
-	return route.serve(c.r.Context(), c)
+	if s.o.Trace == nil {
+		return route.serve(c.r.Context(), c)
+	}
+	return s.traced(c, route)
+}
+
+// traced serves a route within a span, if the request is sampled.
+func (s *Server) traced(c *call, route *route) error {
+	ctx, span := s.o.Trace(c.r.Context(), c.r.Header.Get("traceparent"), route.id, c.r.PathValue("collection"))
+	failure := api.CodeInternal.String() // after a panic
+	defer func() { span.End(failure) }()
+	err := route.serve(ctx, c)
+	failure = ""
+	if err != nil {
+		failure = router.CodeOf(err).String()
+	}
+	return err
 }
 
 // stream serves a route that may run until the client leaves or the server drains.

@@ -100,12 +100,14 @@ type found struct {
 	projected bool
 }
 
-func (f found) MarshalJSON() ([]byte, error) {
+func (f found) appendJSON(dst []byte) []byte {
 	if f.projected {
-		return object(f.doc.Body).MarshalJSON()
+		return doc.Form2.AppendJSON(dst, f.doc.Body)
 	}
-	return (*document)(f.doc).MarshalJSON()
+	return (*document)(f.doc).appendJSON(dst)
 }
+
+func (f found) MarshalJSON() ([]byte, error) { return f.appendJSON(nil), nil }
 
 func (found) schema() schema { return schema{"type": "object"} }
 

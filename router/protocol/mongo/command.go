@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/trace"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
@@ -104,6 +106,14 @@ func splitNamespace(ns string) (db, collection string, err error) {
 	return db, collection, nil
 }
 
+// failureName describes an error for a trace, without the message, which may quote a document.
+func failureName(err error) string {
+	if err == nil {
+		return ""
+	}
+	return fmt.Sprint("error ", wordOf(err).Code)
+}
+
 // run finds a command, checks its fields and runs it. The name is for metrics.
 func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (name string, more bool, err error) {
 	if len(m.fields) == 0 {
@@ -165,6 +175,15 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		ctx, cancel = context.WithCancel(ctx)
 	}
 	defer cancel()
+	if s.o.Trace != nil && (cmd.reads || cmd.writes || name == "getMore" || name == "commitTransaction") {
+		collection, named := c.get(name).Str()
+		if named {
+			collection = m.db + "." + collection
+		}
+		var span *trace.Span
+		ctx, span = s.o.Trace(ctx, "", name, collection)
+		defer func() { span.End(failureName(err)) }()
+	}
 	c.engine = c.s.o.Engine.SessionOf(ctx)
 	if cmd.reads || cmd.writes || name == "getMore" {
 		c.begin(name, cancel)
@@ -204,7 +223,7 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		err = c.applySettings(ctx, c.flag("explain"))
 	}
 	if err == nil {
-		err = cmd.run(c.limitIndexes(ctx), c, r)
+		err = s.o.Engine.Guard("the command", func() error { return cmd.run(c.limitIndexes(ctx), c, r) })
 	}
 	if err == nil {
 		c.token(r)

@@ -122,7 +122,7 @@ func (c *conn) run() {
 			return
 		}
 		w.begin()
-		err = c.serve(f)
+		err = c.s.o.Engine.Guard("a connection", func() error { return c.serve(f) })
 		c.s.frames.Release(f.held)
 		if err != nil {
 			c.end()
@@ -261,9 +261,7 @@ func (c *conn) serve(f *incoming) error {
 	}
 	c.follows, c.packer, c.streamed = m.follow, f.packer, nil
 	for {
-		c.s.inFlight.Add(1)
 		more, err := c.answer(m, err, len(f.content))
-		c.s.inFlight.Add(-1)
 		if err != nil || !more {
 			return err
 		}
@@ -276,6 +274,8 @@ var unpacked = map[string]bool{"hello": true, "isMaster": true, "ismaster": true
 
 // answer runs a command and sends what it says. more: the client reads another answer.
 func (c *conn) answer(m *message, bad error, size int) (more bool, err error) {
+	c.s.inFlight.Add(1)
+	defer c.s.inFlight.Add(-1)
 	start := time.Now()
 	id := c.s.ids.Add(1)
 	r := &reply{b: c.out.b[:0], open: c.out.open[:0]}

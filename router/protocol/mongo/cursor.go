@@ -390,7 +390,7 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 	ended := true
 	defer func() {
 		if err == nil && !ended && cur.full && cur.plain {
-			err = c.s.cursors.backAndRead(ctx, cur)
+			err = c.s.cursors.backAndRead(ctx, c.s.o.Engine.Router, cur)
 		} else {
 			err = cmp.Or(c.s.cursors.back(cur, ended), err)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/doc/bson"
+	"github.com/impossibledb/idb/router"
 )
 
 // aheadBytes is how much of its next batch a cursor reads while the client processes the last one.
@@ -17,7 +18,7 @@ type readAhead struct {
 
 // backAndRead is back for a cursor whose client reads full batches. It begins to read the next one,
 // unless the cursors would then hold more than a quarter of their memory: that batch cannot be dropped.
-func (cs *cursors) backAndRead(ctx context.Context, c *cursor) error {
+func (cs *cursors) backAndRead(ctx context.Context, r *router.Router, c *cursor) error {
 	cs.mu.Lock()
 	if cs.all[c.id] != c || cs.bytes-c.bytes+2*maxBatchBytes > cs.room/4 || c.failed != nil {
 		cs.mu.Unlock()
@@ -31,7 +32,7 @@ func (cs *cursors) backAndRead(ctx context.Context, c *cursor) error {
 	cs.readers.Go(func() {
 		defer close(ahead.done)
 		defer cancel()
-		c.failed = c.read(ctx)
+		c.failed = r.Guard("the cursor", func() error { return c.read(ctx) })
 		_ = cs.back(c, false) // a cursor that has outgrown the memory is closed, which getMore reports
 	})
 	return nil

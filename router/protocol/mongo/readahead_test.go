@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
@@ -60,7 +61,7 @@ func TestCursorReadsAhead(t *testing.T) {
 				}
 			}
 			if !c.ended {
-				err = cs.backAndRead(t.Context(), c)
+				err = cs.backAndRead(t.Context(), new(router.Router), c)
 			}
 		}
 		if cs.close(); !errors.Is(err, want) || want == nil && got != from.total || cs.bytes != 0 {
@@ -84,7 +85,7 @@ func TestReadAheadEnds(t *testing.T) {
 			cs.room = 64 << 20
 		}
 		id, _ := cs.keep(c)
-		if _, err := cs.take(id); err != nil || cs.backAndRead(t.Context(), c) != nil {
+		if _, err := cs.take(id); err != nil || cs.backAndRead(t.Context(), new(router.Router), c) != nil {
 			t.Fatal(name, err)
 		}
 		if end != nil {

@@ -76,6 +76,8 @@ type Options struct {
 
 	// Observe is told of every answered command; nil: nobody.
 	Observe func(Observation)
+	// Trace is called for the commands that read or write documents. Nil traces nothing.
+	Trace router.BeginTrace
 }
 
 // Observation is one answered command.

@@ -89,7 +89,12 @@ func (r *Server) Serve(ctx context.Context, kind api.Kind, body []byte, send rou
 	return r.serve(ctx, r.peer, kind, body, send)
 }
 
-func (r *Server) serve(ctx context.Context, s *engine.Session, kind api.Kind, body []byte, send router.Send) (api.Message, error) {
+func (r *Server) serve(ctx context.Context, s *engine.Session, kind api.Kind, body []byte, send router.Send) (_ api.Message, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = r.Panicked("the request", p)
+		}
+	}()
 	op, ok := r.Operation(kind)
 	if !ok {
 		return nil, api.Refuse(api.CodeUnsupported, "request kind %d is not known here (upgrade the server)", kind)

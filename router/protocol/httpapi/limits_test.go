@@ -1,0 +1,92 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/trace"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/memory"
+	"github.com/impossibledb/idb/router/routertest"
+)
+
+func TestLargeResults(t *testing.T) {
+	s, c := newTestServer(t)
+	ids := make([]string, 50)
+	for i := range ids {
+		ids[i] = fmt.Sprint(i)
+	}
+	routertest.Fill(t, c, "large", ids, 100<<10)
+	budget := &s.o.Engine.Memory
+	for path, body := range map[string]string{"find": `{"withIds":true}`, "aggregate": `{"pipeline":[]}`} {
+		budget.Results, budget.LargeResults = memory.NewPool(2*mediumResult), memory.NewPool(largestResult)
+		w := post(t.Context(), s, "collections/large/"+path, body)
+		var result struct{ Documents, IDs []any }
+		if err := json.Unmarshal(w.Body.Bytes(), &result); err != nil || len(result.Documents) != len(ids) || path == "find" && len(result.IDs) != len(ids) {
+			t.Errorf("%s: %d documents and %d IDs, %v", path, len(result.Documents), len(result.IDs), err)
+		}
+		medium, _ := budget.Results.Usage()
+		large, _ := budget.LargeResults.Usage()
+		if w.Header().Get("Content-Length") != "" || medium+large != 0 {
+			t.Errorf("%s: the response was not streamed, or %d bytes stay charged", path, medium+large)
+		}
+
+		budget.Results, budget.LargeResults = memory.NewPool(0), memory.NewPool(0)
+		if w := post(t.Context(), s, "collections/large/"+path, body); w.Code != http.StatusTooManyRequests {
+			t.Errorf("%s without memory: %d %.200s", path, w.Code, w.Body)
+		}
+		if w := post(t.Context(), s, "collections/c/"+path, body); w.Code != http.StatusOK {
+			t.Errorf("a small %s without memory: %d %.200s", path, w.Code, w.Body)
+		}
+	}
+}
+
+func TestPanicEndsOnlyItsRequest(t *testing.T) {
+	s, c := newTestServer(t)
+	c.Put("n1", "broken", "a", routertest.M{})
+	feature := engine.Feature{Name: "panic", Start: func(*engine.Engine) engine.Parts {
+		return engine.Parts{Hooks: []engine.StagedHook{{Stage: engine.StageValidate, Hook: routertest.PanicHook("broken")}}}
+	}}
+	if err := s.o.Engine.Register(feature); err != nil {
+		t.Fatal(err)
+	}
+	for path, body := range map[string]string{
+		"collections/broken/documents": `{}`,
+		"collections/broken/update":    `{"filter":{},"update":{"$set":{"n":1}}}`,
+		"collections/broken/aggregate": `{"pipeline":[{"$set":{"n":1}},{"$merge":"broken"}]}`,
+		"transactions":                 `{"operations":[{"collection":"broken","insert":{"document":{}}},{"collection":"c","insert":{"document":{}}}]}`,
+	} {
+		before := s.o.Engine.Panics()
+		w := post(t.Context(), s, path, body)
+		if w.Code != http.StatusInternalServerError || strings.Contains(w.Body.String(), "secret") || s.o.Engine.Panics() == before {
+			t.Errorf("%s: %d %s", path, w.Code, w.Body)
+		}
+	}
+	native := &api.WriteRequest{Collection: "broken", Items: []api.WriteItem{{RequestID: c.RequestID(), Op: api.OpPut, ID: "b", Body: doc.EmptyMap()}}}
+	if _, err := c.Write("n1", native); api.CodeOf(err) != api.CodeInternal {
+		t.Errorf("over the native protocol: %v", err)
+	}
+	if w := post(t.Context(), s, "collections/c/update", `{"filter":{},"update":{"$set":{"n":1}}}`); w.Code != http.StatusOK {
+		t.Errorf("afterwards: %d %s", w.Code, w.Body)
+	}
+}
+
+func TestRequestsAreTraced(t *testing.T) {
+	s, _ := newTestServer(t)
+	var tracer trace.Tracer
+	s.o.Trace = func(ctx context.Context, _, name, collection string) (context.Context, *trace.Span) {
+		return ctx, tracer.Start(trace.Context{}, name+" "+collection)
+	}
+	post(t.Context(), s, "collections/c/count", `{}`)
+	post(t.Context(), s, "collections/c/find", `{"filter":{"$wrong":1}}`)
+	spans, _ := tracer.Take()
+	if len(spans) != 2 || spans[0].Name != "count c" || spans[0].Failed != "" || spans[1].Failed != api.CodeBadQuery.String() {
+		t.Errorf("%+v", spans)
+	}
+}
