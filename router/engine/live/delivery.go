@@ -20,7 +20,9 @@ type pending struct {
 
 // deliver brings all subscriptions to one timestamp, and returns their updates.
 func (s *set) deliver(ctx context.Context) ([]api.LiveUpdate, *api.Error) {
+	defer s.releaseReads()
 	for backoff := (router.Backoff{}); ; {
+		s.releaseReads()
 		at, all, e := s.collect(ctx)
 		if e != nil {
 			return nil, e
@@ -65,13 +67,7 @@ func (s *set) collect(ctx context.Context) (at hlc.Timestamp, all []pending, e *
 	if e != nil {
 		return 0, nil, e
 	}
-	var unread []*pending
-	for i := range all {
-		if p := &all[i]; p.err == nil && (p.snapshot == nil || p.resumes()) {
-			unread = append(unread, p)
-		}
-	}
-	m.Parallel(len(unread), func(i int) { unread[i].read(ctx, at) })
+	s.readPrivately(ctx, all, at)
 	return at, all, nil
 }
 
@@ -123,19 +119,74 @@ func (p *pending) resumes() bool {
 	return p.resumeAt != 0 && p.digest != 0 && p.digest != p.snapshot.digest
 }
 
-// read reads what the shared evaluation cannot supply. Its result may be missing again although it was just
+// readPrivately reads what the shared evaluations cannot supply. A result may be missing again although it was just
 // loaded, and waiting for the next attempt could starve the set.
-func (p *pending) read(ctx context.Context, at hlc.Timestamp) {
-	m := p.set.m
-	if p.snapshot == nil {
-		p.snapshot, p.err = m.readSnapshot(ctx, p.ev.q, at)
-	}
-	if p.err == nil && p.resumes() {
-		// The digest differs if the client had other permissions, another query or another cluster.
-		if old, e := m.readSnapshot(ctx, p.ev.q, p.resumeAt); e == nil && old.digest == p.digest {
-			p.from = old.baseline
+func (s *set) readPrivately(ctx context.Context, all []pending, at hlc.Timestamp) {
+	var missing, resumed privateReads
+	for i := range all {
+		if p := &all[i]; p.err == nil && p.snapshot == nil {
+			missing.add(p, at)
 		}
 	}
+	missing.run(ctx, s, func(p *pending, read *snapshot, e *api.Error) { p.snapshot, p.err = read, e })
+	for i := range all {
+		if p := &all[i]; p.err == nil && p.resumes() {
+			resumed.add(p, p.resumeAt)
+		}
+	}
+	resumed.run(ctx, s, func(p *pending, old *snapshot, e *api.Error) {
+		// The digest differs if the client had other permissions, another query or another cluster.
+		if e == nil && old.digest == p.digest {
+			p.from = old.baseline
+		}
+	})
+}
+
+// privateReads are the results that one delivery reads, each once for all of its subscriptions.
+type privateReads struct {
+	keys    []readKey
+	readers map[readKey][]*pending
+}
+
+type readKey struct {
+	ev *evaluation
+	at hlc.Timestamp
+}
+
+func (r *privateReads) add(p *pending, at hlc.Timestamp) {
+	key := readKey{p.ev, at}
+	if r.readers == nil {
+		r.readers = map[readKey][]*pending{}
+	}
+	if r.readers[key] == nil {
+		r.keys = append(r.keys, key)
+	}
+	r.readers[key] = append(r.readers[key], p)
+}
+
+// run reads the results. They stay charged until releaseReads.
+func (r *privateReads) run(ctx context.Context, s *set, take func(*pending, *snapshot, *api.Error)) {
+	results := make([]*result, len(r.keys))
+	defer func() { s.private = append(s.private, results...) }()
+	s.m.Parallel(len(r.keys), func(i int) {
+		key := r.keys[i]
+		var read *snapshot
+		var e *api.Error
+		results[i], e = s.m.read(ctx, key.ev.q, key.at)
+		if e == nil {
+			read = results[i].snapshot()
+		}
+		for _, p := range r.readers[key] {
+			take(p, read, e)
+		}
+	})
+}
+
+func (s *set) releaseReads() {
+	for _, r := range s.private {
+		r.release()
+	}
+	s.private = nil
 }
 
 // updates computes the patches, and makes the results the baselines.
@@ -154,7 +205,11 @@ func (s *set) updates(all []pending) ([]api.LiveUpdate, *api.Error) {
 			}
 			continue
 		}
-		updates = append(updates, p.update())
+		update, e := p.update()
+		if e != nil {
+			return nil, e
+		}
+		updates = append(updates, update)
 		p.digest, p.resumeAt, p.answered = p.snapshot.digest, 0, true
 		s.m.mu.Lock()
 		s.m.holdLocked(p.subscription, p.snapshot.baseline)
@@ -166,16 +221,16 @@ func (s *set) updates(all []pending) ([]api.LiveUpdate, *api.Error) {
 	return updates, nil
 }
 
-func (p *pending) update() api.LiveUpdate {
+func (p *pending) update() (u api.LiveUpdate, e *api.Error) {
 	q := p.ev.q
-	u := api.LiveUpdate{Query: p.id, Digest: p.snapshot.digest, Shown: q.fields != nil || q.group != nil}
+	u = api.LiveUpdate{Query: p.id, Digest: p.snapshot.digest, Shown: q.fields != nil || q.group != nil}
 	switch {
 	case p.digest == u.Digest:
 	case p.from != nil:
-		u.Patches = diff(p.from.entries, p.snapshot.rows, q.group != nil)
+		u.Patches, e = p.set.patches(p.from.entries, p.snapshot, q.group != nil)
 	default:
 		u.Reset, u.Expired = true, !p.answered && p.digest != 0
-		u.Patches = diff(nil, p.snapshot.rows, q.group != nil)
+		u.Patches, e = p.set.patches(nil, p.snapshot, q.group != nil)
 	}
-	return u
+	return u, e
 }

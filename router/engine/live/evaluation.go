@@ -53,6 +53,7 @@ func (m *Manager) applyLocked(ctx context.Context, ev *evaluation, event *feed.E
 	if ev.result == nil && ev.load == nil || !strings.HasPrefix(event.ID, ev.q.find.Prefix) {
 		return false
 	}
+	defer m.recoverLocked(ev)
 	m.stats.FilterTests++
 	before, errBefore := ev.q.match(ctx, &event.Before)
 	after, errAfter := ev.q.match(ctx, &event.Document)
@@ -80,11 +81,19 @@ func (m *Manager) settleLocked(ctx context.Context, ev *evaluation) {
 	if r == nil {
 		return
 	}
+	defer m.recoverLocked(ev)
 	if e := r.settle(ctx); e != nil || r.exhausted() {
 		m.discardLocked(ev, e)
 	} else if r.changed {
 		r.changed, ev.snapshot = false, nil
 		m.notifyLocked(ev)
+	}
+}
+
+// recoverLocked ends an evaluation whose query has panicked. The reader goes on with the others.
+func (m *Manager) recoverLocked(ev *evaluation) {
+	if p := recover(); p != nil {
+		m.discardLocked(ev, m.Panicked("a live query", p))
 	}
 }
 
@@ -138,6 +147,7 @@ func (m *Manager) loadLocked(ev *evaluation) <-chan struct{} {
 			r.release()
 			return
 		}
+		defer m.recoverLocked(ev)
 		ev.load, ev.result = nil, r
 		for i := 0; i < len(l.backlog) && e == nil; i++ {
 			e = r.apply(ctx, l.backlog[i])
@@ -165,7 +175,8 @@ func (m *Manager) read(ctx context.Context, q *liveQuery, at hlc.Timestamp) (*re
 	}
 	m.reads.Add(1)
 	r := newResult(q, m.Memory.Live)
-	if err := m.fill(auth.WithRules(ctx, q.rules), r, at); err != nil {
+	fill := func() error { return m.fill(auth.WithRules(ctx, q.rules), r, at) }
+	if err := m.Guard("a live query", fill); err != nil {
 		r.release()
 		return nil, m.ToReadError(err, subj)
 	}
@@ -209,14 +220,4 @@ func (m *Manager) find(ctx context.Context, req api.FindRequest) (*api.FindPage,
 	}
 	last.Docs = append(docs, last.Docs...)
 	return last, nil
-}
-
-// readSnapshot reads a result that no other subscription shares.
-func (m *Manager) readSnapshot(ctx context.Context, q *liveQuery, at hlc.Timestamp) (*snapshot, *api.Error) {
-	r, e := m.read(ctx, q, at)
-	if e != nil {
-		return nil, e
-	}
-	defer r.release()
-	return r.snapshot(), nil
 }

@@ -495,3 +495,23 @@ func TestWaiting(t *testing.T) {
 		}
 	})
 }
+
+func TestPatchesAreCharged(t *testing.T) {
+	c := filled(t, 100)
+	pool := memory.NewPool(20 << 10)
+	engineAt(c, "n1").Memory.LivePatches = pool
+	slow, other := newClient(t, c), newClient(t, c)
+	slow.add(find(t, "c"))
+	slow.sync()
+	other.add(find(t, "c", "fields", `{"_id":1}`))
+	if e := other.try(api.LiveRequest{}); e == nil || !e.Code.Retryable() {
+		t.Errorf("while another delivery is being sent: %v", e)
+	}
+	slow.sync()
+	other.sync()
+	other.check()
+	other.session.Close()
+	if bytes, _ := pool.Usage(); bytes != 0 {
+		t.Errorf("%d bytes stay charged", bytes)
+	}
+}

@@ -1,34 +1,33 @@
 package live
 
-import "github.com/impossibledb/idb/client/api"
+import (
+	"slices"
+	"sync"
 
-// edit is an entry that only the old result has, or a row that only the new one has.
-type edit struct {
-	*entry
-	row    *row // nil: it is removed
-	common int  // how many entries that both have come before it
-}
+	"github.com/impossibledb/idb/client/api"
+)
 
 // diff returns the patches that turn the old result into the new one. A document gets at most one.
+// count is the number of edits.
 //
 // While the patches are applied, the list always consists of the common entries and some of the edits, in the
 // query's order. So an edit's index is its common entries plus the edits before it that are in the list.
-func diff(old []*entry, rows []*row, groups bool) []api.LivePatch {
-	edits := editsOf(old, rows)
+func diff(old *node, now *snapshot, count int, groups bool) []api.LivePatch {
+	edits := slices.AppendSeq(make([]edit, 0, count), edits(old, now.entries))
 	present := make(counter, len(edits)+1)
 	index := func(i int) uint32 { return uint32(edits[i].common + present.before(i)) }
 	removed, added := map[string]int{}, map[string]bool{}
 	for i, e := range edits {
-		if e.row == nil {
+		if !e.added {
 			removed[e.ID] = i
 			present.add(i, 1)
-		} else if len(old) > 0 {
+		} else if old != nil {
 			added[e.ID] = true
 		}
 	}
-	var patches []api.LivePatch
+	patches := make([]api.LivePatch, 0, count)
 	for i, e := range edits {
-		if e.row != nil || added[e.ID] {
+		if e.added || added[e.ID] {
 			continue
 		}
 		p := api.LivePatch{Op: api.LiveLeave, From: index(i)}
@@ -39,10 +38,10 @@ func diff(old []*entry, rows []*row, groups bool) []api.LivePatch {
 		patches = append(patches, p)
 	}
 	for i, e := range edits {
-		if e.row == nil {
+		if !e.added {
 			continue
 		}
-		p := api.LivePatch{Op: api.LiveEnter, Doc: e.row.doc}
+		p := api.LivePatch{Op: api.LiveEnter, Doc: now.rows.Get(e.ID).doc}
 		if from, ok := removed[e.ID]; ok {
 			p.Op, p.From = api.LiveMove, index(from)
 			present.add(from, -1)
@@ -56,19 +55,59 @@ func diff(old []*entry, rows []*row, groups bool) []api.LivePatch {
 	return patches
 }
 
-// editsOf merges two results, and returns their differences in the query's order.
-func editsOf(old []*entry, rows []*row) (edits []edit) {
-	for common := 0; len(old) > 0 || len(rows) > 0; {
-		switch {
-		case len(old) > 0 && len(rows) > 0 && old[0].digest == rows[0].digest:
-			old, rows, common = old[1:], rows[1:], common+1
-		case len(rows) == 0 || len(old) > 0 && old[0].Compare(rows[0].Position) <= 0:
-			edits, old = append(edits, edit{old[0], nil, common}), old[1:]
-		default:
-			edits, rows = append(edits, edit{rows[0].entry, rows[0], common}), rows[1:]
+// patchList is the patches from one baseline to a snapshot. The deliveries that need them at one time share it.
+type patchList struct {
+	from  *node
+	to    *snapshot
+	bytes int64
+
+	holders int // guarded by Manager.mu
+	once    sync.Once
+	patches []api.LivePatch // valid after once
+}
+
+// patches returns the patches to a snapshot, and charges them until releasePatches. from is nil for an empty list.
+func (s *set) patches(from *node, to *snapshot, groups bool) ([]api.LivePatch, *api.Error) {
+	const patchBytes = 128
+	m, count := s.m, to.entries.sums().count
+	if from != nil {
+		count = 0
+		for range edits(from, to.entries) {
+			count++
 		}
 	}
-	return edits
+	m.mu.Lock()
+	list := to.patches[from]
+	if list == nil {
+		list = &patchList{from: from, to: to, bytes: patchBytes * int64(count)}
+		if !m.Memory.LivePatches.Try(list.bytes) {
+			m.mu.Unlock()
+			return nil, api.Refuse(api.CodeOverloaded, "%s: the node has no memory for more deliveries (resume later)", subject)
+		}
+		to.patches[from] = list
+	}
+	list.holders++
+	m.mu.Unlock()
+	s.sending = append(s.sending, list)
+	list.once.Do(func() { list.patches = diff(from, to, count, groups) })
+	return list.patches, nil
+}
+
+// releasePatches ends the charges of the last delivery.
+func (s *set) releasePatches() {
+	if len(s.sending) == 0 {
+		return
+	}
+	s.m.mu.Lock()
+	defer s.m.mu.Unlock()
+	for _, list := range s.sending {
+		list.holders--
+		if list.holders == 0 {
+			delete(list.to.patches, list.from)
+			s.m.Memory.LivePatches.Release(list.bytes)
+		}
+	}
+	s.sending = nil
 }
 
 // counter is a Fenwick tree: it changes an element, and sums a prefix, in logarithmic time.

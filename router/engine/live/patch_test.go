@@ -18,6 +18,14 @@ func rowOf(id string, key byte, version uint64) *row {
 	return x
 }
 
+func resultOf(rows []*row) *result {
+	r := newResult(&liveQuery{find: &api.FindRequest{}}, nil)
+	for _, x := range rows {
+		r.put(x)
+	}
+	return r
+}
+
 // The patches turn the old list into the new one, with one patch for each document that differs.
 func TestDiff(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -41,12 +49,26 @@ func TestDiff(t *testing.T) {
 			return rows
 		}
 		before, after = sorted(before), sorted(after)
-		var entries []*entry
 		var list []api.Document
 		for _, x := range before {
-			entries, list = append(entries, x.entry), append(list, x.doc)
+			list = append(list, x.doc)
 		}
-		patches := diff(entries, after, false)
+		r := resultOf(before)
+		from := r.snapshot().entries
+		for _, x := range before {
+			if !slices.Contains(after, x) {
+				r.delete(x.Position)
+			}
+		}
+		for _, x := range after {
+			if !slices.Contains(before, x) {
+				r.put(x)
+			}
+		}
+		if rng.IntN(4) == 0 { // a result that was read again shares nothing with the baseline
+			r = resultOf(after)
+		}
+		patches := diff(from, r.snapshot(), 0, false)
 		for _, p := range patches {
 			ops[p.Op]++
 			if p.Op != api.LiveEnter {
@@ -110,5 +132,39 @@ func TestPauseAfter(t *testing.T) {
 	quiet, saturated := pauseAfter(4*time.Millisecond, 10, 2), pauseAfter(200*time.Millisecond, 2000, 2)
 	if afterElection := pauseAfter(time.Minute, 10, 2); quiet > 2*time.Millisecond || saturated != maxPause || afterElection > 50*time.Millisecond {
 		t.Errorf("%s on a quiet node, %s on a saturated one, %s after an election", quiet, saturated, afterElection)
+	}
+}
+
+// Frozen windows keep their entries, whatever happens to the tree afterwards.
+func TestFrozenWindows(t *testing.T) {
+	rng := rand.New(rand.NewPCG(2, 2))
+	var order tree
+	var model []*entry
+	frozen := map[*node][]*entry{}
+	for range 2000 {
+		e := rowOf(fmt.Sprint(rng.IntN(200)), 0, 1).entry
+		if i, found := order.search(e.Position); found != nil {
+			order.delete(i)
+			model = slices.Delete(model, i, i+1)
+		} else {
+			order.insert(i, e)
+			model = slices.Insert(model, i, e)
+		}
+		if rng.IntN(10) == 0 {
+			from, count := rng.IntN(len(model)+1), rng.IntN(200)
+			frozen[order.freeze(from, count)] = slices.Clone(model[from:min(from+count, len(model))])
+		}
+	}
+	for window, want := range frozen {
+		var got []*entry
+		var digest uint64
+		for e := range edits(nil, window) {
+			got = append(got, e.entry)
+			digest += e.digest
+		}
+		sorted := slices.IsSortedFunc(got, func(a, b *entry) int { return a.Compare(b.Position) })
+		if sums := window.sums(); !slices.Equal(got, want) || !sorted || sums.count != len(want) || sums.digest != digest {
+			t.Fatalf("a window of %d entries has %d, and the sums %+v", len(want), len(got), sums)
+		}
 	}
 }

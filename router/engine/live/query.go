@@ -79,6 +79,7 @@ func checkValues(req *api.FindRequest) *api.Error {
 // parse reads a checked request.
 func parse(req *api.FindRequest, rules *access.Rules) (*liveQuery, *api.Error) {
 	q := &liveQuery{find: req, rules: rules, opts: query.Options{Collation: req.Collation, Let: req.Let, Foreign: req.Foreign, Deterministic: true, MaxSteps: maxSteps}}
+	q.opts = q.opts.Shared()
 	var err error
 	if q.filter, err = query.ParseFilter(req.Filter, q.opts.WithText()); err != nil {
 		return nil, q.failed("the filter", err)

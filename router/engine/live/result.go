@@ -2,13 +2,14 @@ package live
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
-	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/cow"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
@@ -47,11 +48,12 @@ type group struct {
 
 // result is the state of a query at one timestamp. It is for one goroutine at a time.
 //
-// Invariant: rows has every match up to bound, in order.
+// Invariant: order has every match up to bound, and rows has the same entries.
 type result struct {
 	q     *liveQuery
-	rows  []*row
-	bound *entry // nil: rows has all matches
+	order tree
+	rows  cow.Map[string, *row] // by the ID of the entry
+	bound *entry                // nil: it has all matches
 
 	groups  map[string]*group
 	touched map[string]*group // their rows are out of date until settle
@@ -111,9 +113,9 @@ func (r *result) add(ctx context.Context, m match) error {
 		return err
 	}
 	needed, kept := r.q.window()
-	for kept > 0 && len(r.rows) > needed && (len(r.rows) > kept || r.bytes > maxBytes/2) {
-		r.delete(r.rows[len(r.rows)-1].Position)
-		r.bound = r.rows[len(r.rows)-1].entry
+	for kept > 0 && r.order.len() > needed && (r.order.len() > kept || r.bytes > maxBytes/2) {
+		r.delete(r.order.last().Position)
+		r.bound = r.order.last()
 	}
 	return nil
 }
@@ -142,10 +144,6 @@ func (r *result) position(id string, d *api.Document) (at scan.Position, err err
 	return at, err
 }
 
-func (r *result) search(at scan.Position) (int, bool) {
-	return slices.BinarySearchFunc(r.rows, at, func(x *row, at scan.Position) int { return x.Compare(at) })
-}
-
 func (r *result) insert(ctx context.Context, at scan.Position, m match) (_ *row, err error) {
 	x := &row{entry: &entry{Position: at}, doc: *m.doc}
 	if r.q.fields == nil {
@@ -154,16 +152,22 @@ func (r *result) insert(ctx context.Context, at scan.Position, m match) (_ *row,
 		return nil, err
 	}
 	x.digest = r.q.digestOf(x)
-	i, _ := r.search(at)
-	r.rows = slices.Insert(r.rows, i, x)
-	r.edited(i, x.size())
+	r.put(x)
 	return x, nil
 }
 
+func (r *result) put(x *row) {
+	i, _ := r.order.search(x.Position)
+	r.order.insert(i, x.entry)
+	r.rows.Set(x.ID, x)
+	r.edited(i, x.size())
+}
+
 func (r *result) delete(at scan.Position) {
-	if i, found := r.search(at); found {
-		r.edited(i, -r.rows[i].size())
-		r.rows = slices.Delete(r.rows, i, i+1)
+	if i, found := r.order.search(at); found != nil {
+		r.edited(i, -r.rows.Get(at.ID).size())
+		r.order.delete(i)
+		r.rows.Delete(at.ID)
 	}
 }
 
@@ -216,13 +220,13 @@ func (r *result) settle(ctx context.Context) *api.Error {
 // exhausted reports whether the result lacks rows that only a read can supply.
 func (r *result) exhausted() bool {
 	needed, _ := r.q.window()
-	return r.bound != nil && len(r.rows) < needed
+	return r.bound != nil && r.order.len() < needed
 }
 
 // charge enforces the limits, and brings the charge to the node's budget up to date.
 func (r *result) charge() *api.Error {
 	name := r.q.find.Collection
-	if _, kept := r.q.window(); r.bytes > maxBytes || kept == 0 && max(len(r.rows), len(r.groups)) > maxRows {
+	if _, kept := r.q.window(); r.bytes > maxBytes || kept == 0 && max(r.order.len(), len(r.groups)) > maxRows {
 		return api.Refuse(api.CodeQueryTooLarge, "%s: the result of a live query has at most %d documents or groups, and %d MiB (add a limit, a filter or a projection)", name, maxRows, maxBytes>>20)
 	}
 	if more := int64(r.bytes - r.charged); more <= 0 {
@@ -246,15 +250,16 @@ func (r *result) release() {
 	}
 }
 
-// snapshot is what clients see of a result. It never changes.
+// snapshot is what clients see of a result. Its rows never change.
 type snapshot struct {
-	rows []*row
 	*baseline
+	rows    cow.Map[string, *row] // has those of the baseline
+	patches map[*node]*patchList  // guarded by Manager.mu; by the list that they apply to
 }
 
 // baseline describes a result that a client has. Subscriptions that got the same snapshot share it.
 type baseline struct {
-	entries []*entry
+	entries *node
 	digest  uint64
 	bytes   int64
 	holders int // guarded by Manager.mu
@@ -262,16 +267,9 @@ type baseline struct {
 
 func (r *result) snapshot() *snapshot {
 	q := r.q.find
-	rows := r.rows[min(int(q.Skip), len(r.rows)):]
-	if q.Limit > 0 {
-		rows = rows[:min(int(q.Limit), len(rows))]
-	}
-	b := &baseline{entries: make([]*entry, len(rows))}
-	for i, x := range rows {
-		b.entries[i] = x.entry
-		b.digest += x.digest
-		b.bytes += int64(x.entry.size())
-	}
-	b.digest = max(b.digest, 1)
-	return &snapshot{slices.Clone(rows), b}
+	entries := r.order.freeze(int(q.Skip), cmp.Or(int(q.Limit), r.order.len()))
+	sums, rows := entries.sums(), r.rows
+	r.rows = rows.Clone()
+	b := &baseline{entries: entries, digest: max(sums.digest, 1), bytes: int64(sums.bytes)}
+	return &snapshot{baseline: b, rows: rows, patches: map[*node]*patchList{}}
 }

@@ -26,6 +26,9 @@ type set struct {
 	time          hlc.Timestamp              // of the last response
 	want          hlc.Timestamp              // the next one is not earlier
 	checked       any                        // the Version of access when all subscriptions were checked
+
+	private []*result    // that the current delivery has read for itself
+	sending []*patchList // of the last delivery, until it has been sent
 }
 
 // subscription is a query of a set.
@@ -54,6 +57,7 @@ func (s *set) close() {
 	for _, sub := range s.subscriptions {
 		s.remove(sub)
 	}
+	s.releasePatches()
 	s.m.Memory.Live.Release(setBytes)
 }
 
@@ -65,6 +69,7 @@ func (s *set) markLocked(sub *subscription) bool {
 
 // next serves a request. After an error the set must be closed.
 func (s *set) next(ctx context.Context, req *api.LiveRequest) (*api.LivePage, *api.Error) {
+	s.releasePatches()
 	for _, id := range req.Remove {
 		if sub := s.subscriptions[id]; sub != nil {
 			s.remove(sub)
@@ -172,8 +177,8 @@ func (s *set) bind(ctx context.Context, sub *subscription, now *hlc.Timestamp) *
 	if e != nil {
 		return e
 	}
-	const parsedFactor = 16 // a parsed query and its terms, against its bytes
-	charge := int64(setBytes + parsedFactor*len(key))
+	const termsFactor = 16 // the terms of a query, against its bytes
+	charge := int64(setBytes + termsFactor*len(key) + q.opts.ParsedBytes())
 	if !m.Memory.Live.Try(charge) {
 		return errNoMemory(narrowed.Collection)
 	}

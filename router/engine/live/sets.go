@@ -56,6 +56,7 @@ func (c *Sets) Serve(ctx context.Context, m *Manager, a Access, req *api.LiveReq
 		if page, err = paginate(page, send); err != nil {
 			e = m.ToReadError(err, subject)
 		}
+		s.releasePatches() // the last page is small
 	}
 	if e != nil && isTransient(e) && !e.Code.Retryable() { // clients resume after this code
 		e = api.Refuse(api.CodeUnavailable, "%s", e.Message)

@@ -39,7 +39,8 @@ func (s *set) deliverAt(ctx context.Context, at hlc.Timestamp) (updates []api.Li
 	for _, sub := range s.subscriptions {
 		all = append(all, pending{subscription: sub})
 	}
-	s.m.Parallel(len(all), func(i int) { all[i].read(ctx, at) })
+	defer s.releaseReads()
+	s.readPrivately(ctx, all, at)
 	changed, e := s.recheck(ctx)
 	if e != nil || changed || slices.ContainsFunc(all, func(p pending) bool { return p.err != nil }) {
 		return nil, false, e
