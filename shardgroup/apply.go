@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -59,6 +60,8 @@ func (a *applier) Apply(l *raft.Log) any { return a.ApplyBatch([]*raft.Log{l})[0
 // []fsm.Result, the term for an empty one, or an error if the replica halted
 // or the entry was dropped.
 func (a *applier) ApplyBatch(logs []*raft.Log) []any {
+	a.g.applying.Store(new(time.Now()))
+	defer a.g.applying.Store(nil)
 	answers := make([]any, len(logs))
 	if h := a.g.halted.Load(); h != nil {
 		for i := range answers {
@@ -123,6 +126,14 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	a.g.ran.learn(a.g.machine)
 	a.g.applied.advance(logs[len(logs)-1].Index)
 	return answers
+}
+
+// ApplyingFor returns how long the replica has been applying its current batch of entries, or 0.
+func (g *Group) ApplyingFor() time.Duration {
+	if began := g.applying.Load(); began != nil {
+		return time.Since(*began)
+	}
+	return 0
 }
 
 // Snapshot promises that the state as it is now will be on disk.

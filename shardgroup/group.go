@@ -39,6 +39,7 @@ type Group struct {
 	ran running // how long the group has run
 
 	record    chan struct{}                    // of capacity 1; full while the group's record is written, which waits for the disk
+	applying  atomic.Pointer[time.Time]        // when Apply began its batch; nil: it is idle
 	building  atomic.Bool                      // phaseBuilding: no votes are given
 	preferred atomic.Pointer[placement.NodeID] // who should lead; never nil
 }

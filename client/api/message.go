@@ -790,6 +790,7 @@ const (
 	ProblemOpen       = "open"       // strangers on the network can read connections, or do everything
 
 	ProblemCertificate = "certificate" // changed certificate files cannot be used
+	ProblemJob         = "job"         // a view, sink, trigger, link or other job has stopped, or keeps failing
 )
 
 // GroupStatus is one replica of one group.

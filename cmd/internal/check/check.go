@@ -285,7 +285,7 @@ func whyNothing(s *client.ClusterStatus) string {
 func (r *Report) nodeProblems(status *client.ClusterStatus) {
 	for _, n := range status.Nodes {
 		for _, p := range n.Status.Problems {
-			if p.Kind == api.ProblemOpen {
+			if p.Kind == api.ProblemOpen || p.Kind == api.ProblemJob {
 				continue // it is about who may come in, and not about the data
 			}
 			// A group without a leader is not compared, and that is said of it.

@@ -112,7 +112,7 @@ func (v *upgradeView) look(s *client.ClusterStatus) {
 		}
 	}
 	for _, p := range health.Of(s).Problems {
-		if p.Severity < health.Advice {
+		if p.Severity < health.Advice && !p.Job { // the upgrade may be its remedy
 			v.NotNow = append(v.NotNow, p.String())
 		}
 	}

@@ -26,7 +26,9 @@ type Problem struct {
 	Why      string // its cause; may be empty
 	Command  string // that mends it; empty if none of idb does
 	Open     bool   // strangers can do something
-	Outage   bool   // some or all documents are unavailable; it is the first problem
+	// Job says that background work has stopped or keeps failing, while the cluster itself may be well.
+	Job    bool `json:"-"`
+	Outage bool // some or all documents are unavailable; it is the first problem
 }
 
 // String is "node n3 does not answer: connection refused (idb cluster replace n3 --with NODE)".
@@ -207,6 +209,11 @@ func (c *Cluster) nodeProblems(n *Node) {
 	for _, p := range n.Status.Problems {
 		if p.Kind == api.ProblemOpen {
 			c.Problems = append(c.Problems, Problem{Severity: Advice, What: name + " is not secured", Why: p.Text, Open: true})
+			continue
+		}
+		if p.Kind == api.ProblemJob {
+			why := "it runs on " + name + "; idb view list, sink list, plugin show, link status or job list has the error"
+			c.Problems = append(c.Problems, Problem{Severity: Warning, What: p.Text, Why: why, Command: "idb job list", Job: true})
 			continue
 		}
 		c.found(Warning, name+": "+p.Kind, p.Text, "")

@@ -66,6 +66,9 @@ func (n *Node) problems() []api.NodeProblem {
 			out = append(out, api.NodeProblem{Kind: api.ProblemLeaderless, Text: text})
 		}
 	}
+	for _, text := range n.engine.Jobs.Problems() {
+		out = append(out, api.NodeProblem{Kind: api.ProblemJob, Text: text})
+	}
 	for _, text := range slices.Concat(n.openPorts(), n.openFiles()) {
 		out = append(out, api.NodeProblem{Kind: api.ProblemOpen, Text: text})
 	}
@@ -97,6 +100,9 @@ func (n *Node) ready() error {
 	return nil
 }
 
+// stuckApply is how long a replica may take for one batch of log entries. The largest needs a few seconds.
+const stuckApply = 15 * time.Second
+
 // notReady says why this node cannot do its part, nil if it can.
 func (n *Node) notReady() error {
 	if n.stopping.Load() {
@@ -119,6 +125,9 @@ func (n *Node) notReady() error {
 		replica, ok := n.host.Group(g.ID)
 		if !ok {
 			return fmt.Errorf("replica of %s is not running", g.ID)
+		}
+		if took := replica.ApplyingFor(); took > stuckApply {
+			return fmt.Errorf("replica of %s has been applying the same log entries for %s", g.ID, took.Round(time.Second))
 		}
 		s := replica.Status()
 		if s.Error != "" {

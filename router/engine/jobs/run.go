@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"sync/atomic"
 	"time"
 
@@ -38,12 +37,14 @@ type Run struct {
 	// Guarded by runner.mu.
 	job            Job // nil if it is attached
 	state, failure string
+	failing        map[string]*failure     // by the part of the task; see problem.go
 	stop           context.CancelCauseFunc // ends a background task
 	interrupt      context.CancelCauseFunc // ends the current step, or the request
 }
 
 func (r *Runner) addLocked(key runKey, info api.JobInfo) *Run {
 	run := &Run{Group: key.group, runner: r, key: key, info: info, started: time.Now(), yielded: time.Now(), state: api.JobRunning}
+	run.failing = map[string]*failure{}
 	r.runs[key] = run
 	return run
 }
@@ -132,9 +133,8 @@ func (r *Run) step(ctx context.Context, checkpoint []byte) (next []byte, done bo
 	defer func() {
 		// A job has no replicated state in memory, and would end every node that takes it over.
 		if p := recover(); p != nil {
-			r.runner.router.Log.Error("job step panicked", "job", r.spec.ID, "panic", p, "stack", string(debug.Stack()))
 			r.Wait(api.JobRetrying, afterPanic)
-			next, done, err = checkpoint, false, fmt.Errorf("internal error (the node's log has details): %v", p)
+			next, done, err = checkpoint, false, fmt.Errorf("%w: %v", r.runner.router.Panicked("a step", p), p)
 		}
 	}()
 	if next, done, err = job.Step(ctx, r, checkpoint); err != nil {

@@ -215,8 +215,10 @@ func (r *Runner) execute(ctx context.Context, run *Run) {
 		if err != nil {
 			r.router.Log.Debug("job step failed", "job", run.spec.ID, "group", run.Group, "error", err)
 			state, wait, retry = api.JobRetrying, retry, min(2*retry, maxRetry)
+			run.Failed(wholeStep)
 		} else {
 			retry = minRetry
+			run.Succeeded(wholeStep)
 		}
 		if run.wait > 0 {
 			state, wait = run.waitState, run.wait

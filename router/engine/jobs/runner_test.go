@@ -270,3 +270,44 @@ func TestPanicFailsOnlyTheStep(t *testing.T) {
 		}
 	})
 }
+
+func TestFailingJobIsAProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		var failing, following atomic.Bool
+		step := func(ctx context.Context) error {
+			time.Sleep(time.Second)
+			if following.Load() {
+				<-ctx.Done()
+			}
+			if failing.Load() {
+				return errors.New("a secret")
+			}
+			return nil
+		}
+		runner := runnerOf(c, "n1")
+		runner.Register("test", func(*placement.View) []jobs.Job {
+			return []jobs.Job{funcJob{jobs.Spec{ID: "test-1", Groups: []placement.GroupID{1}}, step}}
+		})
+		defer run(t, c)()
+		for _, phase := range []struct {
+			fails, follows bool
+			lasts          time.Duration
+			want           string
+		}{
+			{fails: true, lasts: 20 * time.Second},
+			{fails: true, lasts: 20 * time.Second, want: "job test-1 has been failing for"},
+			{lasts: 5 * time.Second},
+			{fails: true, lasts: time.Hour, want: "job test-1 has been failing for"},
+			{follows: true, lasts: 3 * time.Minute},
+		} {
+			failing.Store(phase.fails)
+			following.Store(phase.follows)
+			time.Sleep(phase.lasts)
+			got := strings.Join(runner.Problems(), "; ")
+			if !strings.HasPrefix(got, phase.want) || (got == "") != (phase.want == "") || strings.Contains(got, "secret") {
+				t.Errorf("%+v: %q", phase, got)
+			}
+		}
+	})
+}

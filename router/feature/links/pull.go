@@ -48,9 +48,11 @@ func (p *puller) run(ctx context.Context) error {
 	for pause := minRetry; ctx.Err() == nil; {
 		err := p.step(ctx)
 		if err == nil || ctx.Err() != nil {
+			p.task.Succeeded("link " + p.link.Name)
 			pause = minRetry
 			continue
 		}
+		p.task.Failed("link " + p.link.Name)
 		p.disconnect()
 		// This commit also fails if an earlier one with an unknown outcome has succeeded.
 		if message := audit.Clean(err.Error(), 500); message != p.stored.Error || router.CodeOf(err).Unknown() || router.IsConflict(router.CodeOf(err)) {

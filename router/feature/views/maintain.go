@@ -129,6 +129,7 @@ func (j *viewJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bo
 	}
 	built := w.checkpoint.Basis == j.basis
 	if built && w.checkpoint.Error != "" {
+		run.Halted("materialized view " + j.name)
 		run.Wait(api.JobIdle, time.Hour) // a rebuild restarts the job
 		return nil, false, nil
 	}
