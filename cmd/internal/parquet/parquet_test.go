@@ -155,13 +155,14 @@ func TestNoTable(t *testing.T) {
 	}
 	var s Schema
 	many, one := "", `{"_id":1,"m":{`
-	for i := range maxNames + 1 {
+	for i := range maxColumns + 1 {
 		many += fmt.Sprintf(`,"f%d":1`, i)
 	}
 	s.Add(fromJSON(t, "{"+many[1:]+"}"))
 	if _, err := NewWriter(io.Discard, &s); err == nil {
 		t.Error("too many columns")
 	}
+	many, _, _ = strings.Cut(many, fmt.Sprintf(`,"f%d"`, maxNames+1))
 	schema, rows := readBack(t, write(t, []doc.Raw{fromJSON(t, one+many[1:]+"}}")}))
 	if !strings.Contains(schema, "binary m (JSON)") || len(rows) != 1 {
 		t.Errorf("a map whose names are data: %s", schema)

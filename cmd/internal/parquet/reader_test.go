@@ -6,7 +6,9 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"runtime"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -137,4 +139,93 @@ func TestDamagedFiles(t *testing.T) {
 func FuzzReader(f *testing.F) {
 	f.Add(foreignFile(f, &parquet.Uncompressed))
 	f.Fuzz(func(t *testing.T, file []byte) { _, _ = read(file) })
+}
+
+// sparkSnappy writes no bytes for a page without values, as parquet-mr does.
+type sparkSnappy struct{ compress.Codec }
+
+func (c sparkSnappy) Encode(dst, src []byte) ([]byte, error) {
+	if len(src) == 0 {
+		return dst[:0], nil
+	}
+	return c.Codec.Encode(dst, src)
+}
+
+func TestEmptyVersion2Page(t *testing.T) {
+	var b bytes.Buffer
+	err := parquet.Write(&b, []struct{ V *float32 }{{}}, parquet.DataPageVersion(2), parquet.Compression(sparkSnappy{&parquet.Snappy}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := read(b.Bytes()); err != nil || !slices.Equal(got, []string{`{"V":null}`}) {
+		t.Errorf("got %s, %v", got, err)
+	}
+}
+
+type listRow struct {
+	Before int32
+	List   []string `parquet:",dict"`
+	After  []int32
+}
+
+// A row that exceeds a document is rejected before it is assembled, and the next row is intact.
+func TestOversizedRow(t *testing.T) {
+	var b bytes.Buffer
+	long := slices.Repeat([]string{strings.Repeat("x", 1<<20)}, 20)
+	if err := parquet.Write(&b, []listRow{{1, long, []int32{1, 2}}, {2, []string{"a", "b"}, []int32{3}}}); err != nil {
+		t.Fatal(err)
+	}
+	r, err := NewReader(bytes.NewReader(b.Bytes()), int64(b.Len()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	if d, err := r.Next(); !errors.As(err, new(ValueError)) || !strings.Contains(err.Error(), "larger than") {
+		t.Errorf("%d bytes, %v", len(d), err)
+	}
+	if d, err := r.Next(); err != nil || !bytes.Equal(d, fromJSON(t, `{"Before":2,"List":["a","b"],"After":[3]}`)) {
+		t.Errorf("the next row has %d bytes, %v", len(d), err)
+	}
+}
+
+func liveBytes() int {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC() // empties the pools
+	runtime.ReadMemStats(&m)
+	return int(m.HeapAlloc)
+}
+
+// A long list takes memory for its document and its page only.
+func TestMemoryForLongList(t *testing.T) {
+	const length = 300_000
+	var b bytes.Buffer
+	if err := parquet.Write(&b, []listRow{{After: make([]int32, length)}}); err != nil {
+		t.Fatal(err)
+	}
+	before := liveBytes()
+	r, err := NewReader(bytes.NewReader(b.Bytes()), int64(b.Len()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	d, err := r.Next()
+	if list, _ := doc.Field(d, "After"); err != nil || list.Len() != length {
+		t.Fatalf("%d elements, %v", list.Len(), err)
+	}
+	if grown := liveBytes() - before; grown > 16*length {
+		t.Errorf("%d elements take %d bytes", length, grown)
+	}
+}
+
+func TestUnreadableFilesAreNamed(t *testing.T) {
+	file := write(t, []doc.Raw{fromJSON(t, `{"n":1}`)})
+	// In Thrift's compact encoding, the column's element starts with its physical type, 2 for INT64.
+	unknownType := bytes.Replace(file, []byte("documents\x15\x02\x00\x15\x04"), []byte("documents\x15\x02\x00\x15\x30"), 1)
+	encrypted := bytes.ReplaceAll(file, []byte("PAR1"), []byte("PARE"))
+	for want, file := range map[string][]byte{"encrypted": encrypted, "unknown type": unknownType} {
+		if rows, err := read(file); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %s, %v; want %s", rows, err, want)
+		}
+	}
 }

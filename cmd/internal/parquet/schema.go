@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/parquet-go/parquet-go"
+	"github.com/parquet-go/parquet-go/format"
 
 	"github.com/impossibledb/idb/client/doc"
 )
@@ -30,7 +31,7 @@ const (
 	isCrowds // a map with too many names: they are data
 )
 
-// maxNames is how many fields a map may have that has a column for each.
+// maxNames is how many fields a map inside a document may have that has a column for each.
 const maxNames = 1000
 
 // maxColumns bounds the fields of all maps together. The writer has buffers for each column, and parquet-go
@@ -39,6 +40,9 @@ const (
 	maxColumns = 5000
 	pathUnit   = 256
 )
+
+// maxPathNames is the deepest column that Apache Arrow reads.
+const maxPathNames = 99
 
 // Schema has a column for every field of some documents. A map's fields are columns of their own.
 // Whatever has no type in common, and arrays, are strings of JSON.
@@ -55,9 +59,16 @@ type field struct {
 	by    map[string]*field
 	cost  int // of inner and all fields below, toward maxColumns
 
+	longest int // bytes of a value
+
 	// Set for a column, not for a group.
-	column int
+	path   []string
+	isJSON bool
 	value  func(doc.Raw) parquet.Value
+
+	// The state of the Writer.
+	current doc.Raw         // of the row
+	batch   []parquet.Value // of a column
 }
 
 // Add learns of a document.
@@ -69,6 +80,7 @@ func (s *Schema) Add(d doc.Raw) {
 // add learns of a value. path is the length of the field's path, which is 0 for the root.
 func (f *field) add(v doc.Raw, path int) {
 	f.kinds |= kindOf(v)
+	f.longest = max(f.longest, len(v))
 	if v.Kind() != doc.KindMap || f.kinds&isCrowds != 0 {
 		return
 	}
@@ -76,7 +88,7 @@ func (f *field) add(v doc.Raw, path int) {
 		name := string(it.Key())
 		one, innerPath := f.by[name], path+len(name)+16
 		if one == nil {
-			if len(f.inner) == maxNames {
+			if len(f.inner) == maxColumns || len(f.inner) == maxNames && path > 0 {
 				f.collapse()
 				return
 			}
@@ -94,11 +106,23 @@ func (f *field) add(v doc.Raw, path int) {
 			f.collapse()
 			return
 		}
-		for f.cost > maxColumns { // the root must stay a group
-			largest := slices.MaxFunc(f.inner, func(a, b *field) int { return a.cost - b.cost })
-			f.cost -= largest.cost
-			largest.collapse()
+		f.shrink(maxColumns) // the root must stay a group
+	}
+}
+
+// LimitCells makes objects JSON until rows times columns is at most cells, or no object is left. A null takes about
+// as long to write as a value, so one document with many fields slows down all other rows.
+func (s *Schema) LimitCells(cells int) { s.root.shrink(cells / max(s.rows, 1)) }
+
+// shrink collapses the largest maps in f until its cost is within a limit.
+func (f *field) shrink(limit int) {
+	for f.cost > limit {
+		largest := slices.MaxFunc(f.inner, func(a, b *field) int { return a.cost - b.cost })
+		if largest.cost == 0 {
+			return
 		}
+		f.cost -= largest.cost
+		largest.collapse()
 	}
 }
 
@@ -164,17 +188,23 @@ type namedNode struct {
 func (n namedNode) Name() string                    { return n.name }
 func (namedNode) Value(reflect.Value) reflect.Value { return reflect.Value{} } // rows are not written by reflection
 
-// node returns the schema of a group, and numbers its columns. It appends the stringType of each to types.
-func (f *field) node(types *[]stringType) parquet.Node {
+// node returns the schema of a group, and appends its columns to a list.
+func (f *field) node(columns *[]*field) parquet.Node {
 	g := orderedGroup{Group: parquet.Group{}}
 	for _, one := range f.inner {
 		var n parquet.Node
-		if one.group() {
-			n = one.node(types)
+		one.path = append(slices.Clip(f.path), one.name)
+		if one.group() && len(one.path) < maxPathNames {
+			n = one.node(columns)
 		} else {
 			n, one.value = leafOf(one.kinds)
-			one.column = len(*types)
-			*types = append(*types, stringTypes[one.kinds])
+			if t := n.Type().LogicalType(); t != nil {
+				_, one.isJSON = t.Value.(*format.JsonType)
+			}
+			if one.longest > maxStatisticBytes {
+				n = parquet.Leaf(unindexedType{n.Type()})
+			}
+			*columns = append(*columns, one)
 		}
 		g.Group[one.name] = parquet.Optional(n)
 		g.fields = append(g.fields, namedNode{g.Group[one.name], one.name})
@@ -182,13 +212,21 @@ func (f *field) node(types *[]stringType) parquet.Node {
 	return g
 }
 
-// stringType is the type of values that a column has as strings. The file's metadata has a JSON array of them
-// under typesKey, one for each column, so that an import restores the types.
-type stringType string
+// maxStatisticBytes is the longest value of a column with a minimum and a maximum. The footer has these two for
+// each row group, and stays in memory.
+const maxStatisticBytes = 4 << 10
 
-const typesKey = "idb.types"
+// unindexedType omits the index of a column's pages. With parquet.SkipPageBounds alone, the index would say that
+// all values are empty, and readers would skip pages that match their filter.
+type unindexedType struct{ parquet.Type }
 
-var stringTypes = map[kind]stringType{isObjectID: "objectid", isUUID: "uuid", isDecimal: "decimal"}
+func (unindexedType) NewColumnIndexer(int) parquet.ColumnIndexer { return noIndex{} }
+
+type noIndex struct{}
+
+func (noIndex) Reset()                                   {}
+func (noIndex) IndexPage(_, _ int64, _, _ parquet.Value) {}
+func (noIndex) ColumnIndex() format.ColumnIndex          { return format.ColumnIndex{} }
 
 // leafOf returns the type of a column, and the conversion of its values.
 func leafOf(kinds kind) (parquet.Node, func(doc.Raw) parquet.Value) {

@@ -21,6 +21,8 @@ const (
 	defaultFlushSeconds, maxFlushSeconds = 10, 3600
 	// uploadTimeout bounds the writing of one file.
 	uploadTimeout = 2 * time.Minute
+	// maxParquetCells bounds the rows times the columns of a file, so that it is written well within uploadTimeout.
+	maxParquetCells = 100_000_000
 )
 
 // files writes each batch as a file, which appears whole or not at all.
@@ -89,6 +91,7 @@ func (f *files) writeParquet(w io.Writer, events []*cdc.SinkEvent) error {
 		rows[i] = parquetRow(&f.config, e)
 		schema.Add(rows[i])
 	}
+	schema.LimitCells(maxParquetCells)
 	out, err := parquet.NewWriter(w, &schema)
 	if err != nil {
 		return err
