@@ -47,6 +47,11 @@ type Column struct {
 	// sureMark says that the mark also decides a cell such as 1,250, which is a number with either one.
 	sureMark bool
 	omitted  tally // markers such as n/a
+
+	// What the cells of a worksheet were.
+	texts      tally
+	hasNumbers bool // or dates
+	hasWords   bool // a text that spells no number or date
 }
 
 // typeColumns decides the types that o does not name, and the decimal mark, by

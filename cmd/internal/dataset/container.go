@@ -19,7 +19,8 @@ func containerOf(head []byte) Format {
 	switch {
 	case bytes.HasPrefix(head, []byte("PK\x03\x04")):
 		return XLSX
-	case bytes.HasPrefix(head, []byte("PAR1")) && bytes.IndexByte(head, 0) >= 0: // not a CSV header
+	case bytes.IndexByte(head, 0) < 0: // a CSV header can start like Parquet
+	case bytes.HasPrefix(head, []byte("PAR1")), bytes.HasPrefix(head, []byte("PARE")):
 		return Parquet
 	}
 	return ""
@@ -98,6 +99,8 @@ type parquetRows struct {
 	r     *parquet.Reader
 	count int
 }
+
+func (p *parquetRows) notes() []string { return p.r.Notes() }
 
 func (p *parquetRows) next() (Record, error) {
 	p.count++

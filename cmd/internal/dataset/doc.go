@@ -20,7 +20,7 @@
 //	file ─ packed.go ─┬─ text.go ─┬─ json.go   lines, arrays, concatenated and pretty-printed
 //	       unpacks    │  to UTF-8 └─ table.go  CSV and TSV
 //	                  ├─ dump.go               BSON
-//	                  └─ container.go          Parquet, and workbooks (sheet.go)
+//	                  └─ container.go          Parquet, and workbooks (workbook.go, sheet.go)
 //
 // What a file is gets decided by its first sampleBytes. What these leave open,
 // such as a code page, or whether 1.234 is more or less than a thousand, is never

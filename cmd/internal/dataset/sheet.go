@@ -1,17 +1,17 @@
 package dataset
 
 import (
+	"cmp"
 	"encoding/xml"
 	"fmt"
 	"io"
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
-	"time"
-
-	"github.com/xuri/excelize/v2"
 )
+
+// The size of a worksheet.
+const maxSheetRows, maxSheetColumns = 1 << 20, 1 << 14
 
 // cellKind is the type of a worksheet's cell.
 type cellKind uint8
@@ -21,169 +21,198 @@ const (
 	numberCell
 	booleanCell
 	dateCell
-	clockCell   // a time of day or a duration, which becomes text
-	errorCell   // #DIV/0! and the like
-	formulaCell // without a stored result
+	clockCell    // a time of day, which becomes text
+	durationCell // also becomes text
+	errorCell    // #DIV/0! and the like
+	formulaCell  // without a stored result
 )
 
-// sheetRows streams the rows of a worksheet. excelize's iterator drops the cells' types, and ends silently at
-// damaged XML.
+// sheetRows streams the rows of a worksheet.
 type sheetRows struct {
 	*workbook
-	part    io.ReadCloser
-	limited *io.LimitedReader // reset for each row
-	decoder *xml.Decoder
-	max     int64
+	*xmlPart
+	maxRow int // bytes of the values
+	header int // its line; 0: none
 
-	line    int        // of the last row that decoder has read
-	kinds   []cellKind // of the last row
-	formats map[int]cellKind
+	line  int        // of the last complete row
+	kinds []cellKind // of the last row
+
+	merged   tally // ranges, except in titles
+	unstyled tally // numbers whose style is missing
 }
 
-// sheetRow is the XML of a row.
-type sheetRow struct {
-	Number int         `xml:"r,attr"`
-	Cells  []sheetCell `xml:"c"`
-}
-
+// sheetCell is a cell as it is stored.
 type sheetCell struct {
-	Name    string    `xml:"r,attr"`
-	Style   int       `xml:"s,attr"`
-	Type    string    `xml:"t,attr"`
-	Formula *string   `xml:"f"`
-	Value   string    `xml:"v"`
-	Inline  *richText `xml:"is"`
+	kind, value, formula string
+	hasValue, hasFormula bool
+	style                int
 }
 
 func (w *workbook) rows(sheet string, maxRow int) (*sheetRows, error) {
-	part, err := w.openPart(sheet)
+	f := w.parts[w.sheets[sheet]]
+	if f == nil {
+		return nil, fmt.Errorf("sheet %q cannot be read: its part is missing", sheet)
+	}
+	part, err := openXML(f, min(maxRow, maxTokenBytes))
 	if err != nil {
 		return nil, fmt.Errorf("sheet %q cannot be read: %v", sheet, err)
 	}
-	s := &sheetRows{workbook: w, part: part, limited: &io.LimitedReader{R: part}, max: int64(maxRow), formats: map[int]cellKind{}}
-	s.decoder = xml.NewDecoder(s.limited)
-	return s, nil
-}
-
-func (s *sheetRows) Close() error { return s.part.Close() }
-
-// nextRow decodes the next row element.
-func (s *sheetRows) nextRow() (row sheetRow, err error) {
-	s.limited.N = s.max
-	for err == nil {
-		var token xml.Token
-		if token, err = s.decoder.Token(); err == io.EOF && s.limited.N > 0 {
-			return row, err
-		}
-		start, ok := token.(xml.StartElement)
-		if !ok || start.Name.Local != "row" || strings.Contains(strings.ToLower(start.Name.Space), "drawing") {
-			continue
-		}
-		if err = s.decoder.DecodeElement(&row, &start); row.Number == 0 {
-			row.Number = s.line + 1
-		}
-		if err == nil && (row.Number <= s.line || row.Number > excelize.TotalRows || len(row.Cells) > excelize.MaxColumns) {
-			err = fmt.Errorf("row %d is out of order or out of range", row.Number)
-		}
-		if err == nil {
-			s.line = row.Number
-			return row, nil
-		}
-	}
-	if s.limited.N == 0 {
-		return row, fmt.Errorf("after line %d: a row is longer than %d MiB", s.line, max(s.max>>20, 1))
-	}
-	return row, fmt.Errorf("after line %d: the worksheet is damaged: %v", s.line, err)
+	return &sheetRows{workbook: w, xmlPart: part, maxRow: maxRow}, nil
 }
 
 // read returns the next row that is not empty, with each value in a canonical spelling.
 func (s *sheetRows) read() (cells []string, line int, err error) {
-	defer recoverWorkbook(&err)
-	for filled(cells) == 0 {
-		row, err := s.nextRow()
-		if err != nil {
-			return nil, 0, err
+	for token := s.token(); token != nil; token = s.token() {
+		e, _ := token.(xml.StartElement)
+		if e.Name.Local == "mergeCell" {
+			s.addMerged(attribute(e, "ref"))
 		}
-		if cells, err = s.cellsOf(row); err != nil {
-			return nil, 0, fmt.Errorf("line %d: %w", s.line, err)
+		if e.Name.Local != "row" || strings.Contains(strings.ToLower(e.Name.Space), "drawing") {
+			continue
+		}
+		line = cmp.Or(s.number(e, "r"), s.line+1)
+		if line <= s.line || line > maxSheetRows {
+			s.fail(fmt.Errorf("row %d is out of order or out of range", line))
+		}
+		cells, err = s.readRow(line)
+		if err != nil {
+			return nil, 0, fmt.Errorf("line %d: %w", line, err)
+		}
+		if s.err != nil {
+			break
+		}
+		s.line = line
+		if filled(cells) > 0 {
+			return cells, line, nil
 		}
 	}
-	return cells, s.line, nil
+	switch s.err {
+	case nil:
+		return nil, 0, io.EOF
+	case errLongXML:
+		return nil, 0, fmt.Errorf("after line %d: a row is longer than %d MiB", s.line, max(s.max>>20, 1))
+	}
+	return nil, 0, fmt.Errorf("after line %d: the worksheet is damaged: %v", s.line, s.err)
 }
 
-// cellsOf returns the values of a row up to the last one that is not empty, and sets kinds.
-func (s *sheetRows) cellsOf(row sheetRow) (cells []string, err error) {
+func (s *sheetRows) addMerged(cells string) {
+	_, last, isRange := strings.Cut(cells, ":")
+	_, line, ok := parseReference(last)
+	if isRange && (!ok || line >= s.header) {
+		s.merged.add(cells, line)
+	}
+}
+
+// parseReference returns 28 and 3 for AB3.
+func parseReference(name string) (column, line int, ok bool) {
+	name = strings.ToUpper(strings.ReplaceAll(name, "$", ""))
+	for name != "" && name[0] >= 'A' && name[0] <= 'Z' && column <= maxSheetColumns {
+		column = 26*column + int(name[0]-'A') + 1
+		name = name[1:]
+	}
+	line, err := strconv.Atoi(name)
+	return column, line, err == nil && column > 0
+}
+
+// readRow returns the values of a row up to the last one that is not empty, and sets kinds.
+func (s *sheetRows) readRow(line int) (cells []string, err error) {
 	s.kinds = nil
 	column, size := 0, 0
-	for _, c := range row.Cells {
-		column++
-		if c.Name != "" {
-			if column, _, err = excelize.CellNameToCoordinates(c.Name); err != nil {
-				return nil, fmt.Errorf("the worksheet is damaged: %v", err)
-			}
-		}
-		value, kind := c.Value, textCell
-		if c.Type == "s" && value != "" {
-			if value, err = s.strings.at(value); err != nil {
-				return nil, err
-			}
-		} else if c.Type == "inlineStr" && c.Inline != nil {
-			value = c.Inline.String()
-		}
-		switch {
-		case value != "":
-			value, kind = s.canonical(value, c.Type, c.Style)
-		case c.Formula == nil:
+	for e := range s.children() {
+		if e.Name.Local != "c" {
 			continue
-		case c.Type != "str":
-			value, kind = "="+*c.Formula, formulaCell
+		}
+		column++
+		name, ok := attribute(e, "r"), true
+		if name != "" {
+			column, _, ok = parseReference(name)
+		}
+		if !ok || column > maxSheetColumns {
+			s.fail(fmt.Errorf("%.20q is not a cell", cmp.Or(name, strconv.Itoa(column))))
+			break
+		}
+		value, kind, err := s.valueOf(s.readCell(e), line)
+		if err != nil {
+			return nil, err
+		}
+		if value == "" {
+			continue
 		}
 		size += len(value)
-		if int64(size) > s.max { // cells can repeat one shared string
-			return nil, fmt.Errorf("the row is longer than %d MiB", max(s.max>>20, 1))
+		if size > s.maxRow { // cells can repeat one shared string
+			return nil, fmt.Errorf("the row is longer than %d MiB", max(s.maxRow>>20, 1))
 		}
 		for len(cells) < column {
 			cells, s.kinds = append(cells, ""), append(s.kinds, textCell)
+		}
+		if other := cells[column-1]; other != "" && other != value {
+			s.fail(fmt.Errorf("cell %s has two values", cmp.Or(name, strconv.Itoa(column))))
 		}
 		cells[column-1], s.kinds[column-1] = value, kind
 	}
 	return cells, nil
 }
 
-// canonical interprets a stored value by the cell's type attribute and style.
-func (s *sheetRows) canonical(value, cellType string, style int) (string, cellKind) {
-	switch cellType {
-	case "b":
-		return strconv.FormatBool(value == "1" || value == "true"), booleanCell
-	case "e":
-		return value, errorCell
-	case "d":
-		if t, ok := parseDate(value, plainDate); ok {
-			return dateText(t), dateCell
+func (s *sheetRows) readCell(start xml.StartElement) sheetCell {
+	c := sheetCell{kind: attribute(start, "t"), style: s.number(start, "s")}
+	inline := ""
+	for e := range s.children() {
+		switch e.Name.Local {
+		case "v":
+			c.value, c.hasValue = unescapeXML(s.text()), true
+		case "f":
+			c.formula, c.hasFormula = s.text(), true
+		case "is":
+			inline, c.hasValue = s.richText(), true
 		}
-		return value, textCell
-	case "", "n":
-	default:
-		return value, textCell
 	}
-	x, err := strconv.ParseFloat(strings.TrimSpace(value), 64)
+	if inline != "" && (c.kind == "inlineStr" || c.value == "") {
+		c.kind, c.value = "inlineStr", inline
+	}
+	return c
+}
+
+// valueOf interprets a cell by its type attribute and style. It returns "" for an empty cell.
+func (s *sheetRows) valueOf(c sheetCell, line int) (string, cellKind, error) {
+	isText := c.kind == "str" || c.kind == "inlineStr"
+	switch {
+	case c.value == "" && c.hasFormula && !(isText && c.hasValue):
+		return "=" + c.formula, formulaCell, nil
+	case c.value == "":
+	case c.kind == "s":
+		text, err := s.strings.at(c.value)
+		return text, textCell, err
+	case c.kind == "b":
+		truth, err := strconv.ParseBool(strings.TrimSpace(c.value))
+		if err != nil {
+			return c.value, errorCell, nil
+		}
+		return strconv.FormatBool(truth), booleanCell, nil
+	case c.kind == "e":
+		return c.value, errorCell, nil
+	case c.kind == "d":
+		if t, ok := parseDate(c.value, plainDate); ok {
+			return dateText(t), dateCell, nil
+		}
+	case c.kind == "", c.kind == "n":
+		text, kind := s.numberText(c, line)
+		return text, kind, nil
+	}
+	return c.value, textCell, nil
+}
+
+func (s *sheetRows) numberText(c sheetCell, line int) (string, cellKind) {
+	value := strings.TrimSpace(c.value)
+	x, err := strconv.ParseFloat(value, 64)
 	if err != nil || math.IsNaN(x) || math.IsInf(x, 0) {
 		return value, errorCell
 	}
-	const dayMillis, lastDay = 86_400_000, 2958465 // 9999-12-31
-	millis := int64(math.Round(x * dayMillis))
-	switch kind := s.formatOf(style); {
-	case kind == numberCell || x < 0 || x >= lastDay+1:
-	case kind == clockCell:
-		return fmt.Sprintf("%02d", millis/3_600_000) + time.UnixMilli(millis).UTC().Format(":04:05.999"), clockCell
-	default:
-		epoch := time.Date(1899, 12, 30, 0, 0, 0, 0, time.UTC)
-		if s.date1904 {
-			epoch = time.Date(1904, 1, 1, 0, 0, 0, 0, time.UTC)
-		} else if x < 60 { // Excel counts a 29 February 1900
-			epoch = epoch.AddDate(0, 0, 1)
+	if c.style < len(s.styles) {
+		if text, kind := s.timeText(x, s.styles[c.style]); kind != numberCell {
+			return text, kind
 		}
-		return dateText(time.UnixMilli(epoch.UnixMilli() + millis)), dateCell
+	} else if c.style > 0 {
+		s.unstyled.add(value, line)
 	}
 	if n, err := strconv.ParseInt(value, 10, 64); err == nil {
 		return strconv.FormatInt(n, 10), numberCell
@@ -194,54 +223,41 @@ func (s *sheetRows) canonical(value, cellType string, style int) (string, cellKi
 	return strconv.FormatFloat(x, 'e', -1, 64), numberCell
 }
 
-func dateText(t time.Time) string {
-	return strings.TrimSuffix(t.UTC().Format(time.RFC3339Nano), "T00:00:00Z")
-}
-
-var (
-	// formatLiterals are the parts of a number format that are not placeholders: text, padding, colors and locales.
-	formatLiterals = regexp.MustCompile(`"[^"]*"|[\\_*].|\[[^\]]*\]|general|am/pm|a/p`)
-	elapsedTime    = regexp.MustCompile(`\[(h+|m+|s+)\]`)
-)
-
-// formatOf reports whether a style shows a number as a date, as a time, or as a number.
-func (s *sheetRows) formatOf(style int) cellKind {
-	kind, known := s.formats[style]
-	if known {
-		return kind
-	}
-	kind = numberCell
-	if st, err := s.file.GetStyle(style); err != nil {
-		return kind
-	} else if st.CustomNumFmt != nil {
-		code := strings.ToLower(*st.CustomNumFmt)
-		switch plain := formatLiterals.ReplaceAllString(code, ""); {
-		case strings.ContainsAny(plain, "yd"):
-			kind = dateCell
-		case strings.ContainsAny(plain, "hs") || elapsedTime.MatchString(code):
-			kind = clockCell
-		case strings.Contains(plain, "m"):
-			kind = dateCell
-		}
-	} else { // the built-in formats of ECMA-376, part 1, 18.8.30
-		switch id := st.NumFmt; {
-		case id >= 18 && id <= 21, id >= 45 && id <= 47, id == 32, id == 33:
-			kind = clockCell
-		case id >= 14 && id <= 22, id >= 27 && id <= 36, id >= 50 && id <= 58:
-			kind = dateCell
+// notes describes what a spreadsheet shows differently from how it was read.
+func (s *sheetRows) notes(columns []Column) (notes []string) {
+	for _, c := range columns {
+		switch {
+		case c.texts.count == 0:
+		case c.hasNumbers:
+			const advice = "--types converts or rejects it"
+			notes = append(notes, fmt.Sprintf("column %s: %s had text among numbers or dates (%s)", c.Name, c.texts, advice))
+		case !c.hasWords:
+			notes = append(notes, fmt.Sprintf("column %s: %s had numbers or dates as text (--types converts them)", c.Name, c.texts))
 		}
 	}
-	s.formats[style] = kind
-	return kind
+	if m := s.merged; m.count > 0 {
+		const effect = "have their value only in their first row and column"
+		notes = append(notes, fmt.Sprintf("merged cells (%d, the first is %s) %s", m.count, m.example, effect))
+	}
+	if s.unstyled.count > 0 {
+		notes = append(notes, fmt.Sprintf("%s had a style that the workbook lacks; a date would be read as a number", s.unstyled))
+	}
+	return notes
 }
 
 // appendCell writes a cell of the last row as its own type. If done is false, the column has another type, and
 // the caller converts the cell's text.
 func (s *sheetRows) appendCell(dst []byte, c *Column, cell string, line int) (out []byte, done bool, err error) {
-	switch kind := s.kinds[c.cell]; {
+	kind := s.kinds[c.cell]
+	c.hasNumbers = c.hasNumbers || kind == numberCell || kind == dateCell
+	if c.Type == "" && kind == textCell {
+		c.texts.add(cell, line)
+		c.hasWords = c.hasWords || readingOf(withoutCurrency(cell))&(asPoint|asComma) == 0 && ordersOf(cell) == 0
+	}
+	switch {
 	case kind == formulaCell:
 		err = fmt.Errorf("column %s: the formula %s has no stored result (open the workbook in a spreadsheet and save it)", c.Name, cell)
-	case c.Type == Text, c.Type == "" && (kind == textCell || kind == clockCell):
+	case c.Type == Text, c.Type == "" && (kind == textCell || kind == clockCell || kind == durationCell):
 		dst = appendString(dst, cell)
 	case kind == errorCell && cell == "#N/A":
 		c.omitted.add(cell, line)

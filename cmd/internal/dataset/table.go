@@ -177,9 +177,7 @@ func (t *table) names(s sampled, o TableOptions) (first int, err error) {
 	for cell := range t.width {
 		name := ""
 		if cell < len(header) {
-			if name = strings.TrimSpace(header[cell]); t.sheet == nil {
-				name = unescapeCell(name)
-			}
+			name = t.columnName(header[cell])
 		}
 		if name == "" {
 			if !slices.ContainsFunc(s.rows[first:], func(row []string) bool { return cell < len(row) && strings.TrimSpace(row[cell]) != "" }) {
@@ -191,6 +189,17 @@ func (t *table) names(s sampled, o TableOptions) (first int, err error) {
 		t.info.Columns = append(t.info.Columns, Column{Name: name, cell: cell})
 	}
 	return first, nil
+}
+
+// columnName returns the name in a cell of the header. An escaped name keeps its white space.
+func (t *table) columnName(cell string) string {
+	if t.sheet != nil {
+		return strings.TrimSpace(cell)
+	}
+	if name := unescapeCell(cell); name != cell {
+		return name
+	}
+	return unescapeCell(strings.TrimSpace(cell))
 }
 
 // hasPreamble reports whether the first row of a table of one column looks like a comment, or is set apart by an
@@ -351,6 +360,9 @@ func (t *table) notes() (notes []string) {
 	}
 	if t.escaped.count > 0 {
 		notes = append(notes, fmt.Sprintf("%s lost the leading apostrophe that marks text in a spreadsheet", t.escaped))
+	}
+	if t.sheet != nil {
+		notes = append(notes, t.sheet.notes(t.info.Columns)...)
 	}
 	return notes
 }

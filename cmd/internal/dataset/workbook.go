@@ -2,8 +2,6 @@ package dataset
 
 import (
 	"archive/zip"
-	"bytes"
-	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
@@ -11,100 +9,123 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/xuri/excelize/v2"
 )
 
-// Limits of a workbook. Worksheets are streamed, large shared strings go to a temporary file, and excelize
-// keeps the other parts in memory.
+// Limits of a workbook. All parts are streamed, and large shared strings go to a temporary file.
 const (
 	maxWorkbookBytes = 512 << 20 // compressed
 	maxUnzippedBytes = 4 << 30
-	maxResidentBytes = 256 << 20 // of the parts in memory
-	maxStringsBytes  = 512 << 20
+	maxPartBytes     = 512 << 20 // of a part other than a worksheet
+	maxSheets        = 1 << 16
 	spillBytes       = 4 << 20 // larger shared strings go to a temporary file
 )
 
-// workbook is an open .xlsx file.
+var (
+	errLargeWorkbook = fmt.Errorf("the workbook is too large when extracted (the limits are %d GiB in total, "+
+		"and %d MiB each of strings and styles): save the sheet as CSV", maxUnzippedBytes>>30, maxPartBytes>>20)
+	errOtherArchive = errors.New("the file is a zip archive or a spreadsheet other than .xlsx: " +
+		"extract it, or save the sheet as .xlsx or CSV")
+)
+
+// workbook is an open .xlsx file. Only the parts that decide the values of cells are read.
 type workbook struct {
-	zip      *zip.Reader
-	file     *excelize.File
+	parts    archive
+	names    []string          // of the sheets, in order
+	sheets   map[string]string // their parts, by name
 	strings  sharedStrings
+	styles   []cellKind // how each style shows a number
 	date1904 bool
 }
 
-// checkSizes applies the limits before anything is extracted. Package zip rejects a part that exceeds its
+// openArchive applies the limits before anything is extracted. Package zip rejects a part that exceeds its
 // declared size.
-func checkSizes(z *zip.Reader) error {
-	var total, resident uint64
-	for _, f := range z.File {
-		size := min(f.UncompressedSize64, maxUnzippedBytes+1)
-		total += size
-		if size <= spillBytes || !isStreamed(f) {
-			resident += size
-		}
-		if total > maxUnzippedBytes || resident > maxResidentBytes || isStrings(f) && size > maxStringsBytes {
-			return fmt.Errorf("the workbook is too large when extracted (the limits are %d GiB in total, %d MiB of strings and %d MiB of other parts): save the sheet as CSV", maxUnzippedBytes>>30, maxStringsBytes>>20, maxResidentBytes>>20)
-		}
+func openArchive(file *io.SectionReader) (archive, error) {
+	if file.Size() > maxWorkbookBytes {
+		const advice = "save the sheet as CSV, or extract the archive"
+		return nil, fmt.Errorf("the workbook or zip archive is larger than %d MiB: %s", maxWorkbookBytes>>20, advice)
 	}
-	return nil
+	z, err := zip.NewReader(file, file.Size())
+	if err != nil {
+		return nil, errors.New("the file is not a complete zip archive or workbook (is the download complete?)")
+	}
+	parts := archive{}
+	var total uint64
+	for _, f := range z.File {
+		parts[partName(f.Name)] = f
+		total += min(f.UncompressedSize64, maxUnzippedBytes+1)
+	}
+	if total > maxUnzippedBytes {
+		return nil, errLargeWorkbook
+	}
+	return parts, nil
 }
 
-func isStrings(f *zip.File) bool { return strings.EqualFold(f.Name, "xl/sharedStrings.xml") }
-
-func isStreamed(f *zip.File) bool {
-	return isStrings(f) || strings.HasPrefix(strings.ToLower(f.Name), "xl/worksheets/sheet")
-}
-
-// openMetadata opens the workbook without its cells. excelize would copy them to temporary files, and ignores
-// the errors of those writes.
-func openMetadata(z *zip.Reader) (*excelize.File, error) {
-	var archive bytes.Buffer
-	w := zip.NewWriter(&archive)
-	for _, f := range z.File {
-		if isStreamed(f) {
-			continue
-		}
-		if err := w.Copy(f); err != nil {
-			return nil, err
-		}
-	}
-	if err := w.Close(); err != nil {
+// loadWorkbook reads all but the worksheets.
+func (r *Reader) loadWorkbook(file *io.SectionReader) (*workbook, error) {
+	parts, err := openArchive(file)
+	if err != nil {
 		return nil, err
 	}
-	return excelize.OpenReader(&archive, excelize.Options{UnzipSizeLimit: maxUnzippedBytes})
+	links, err := parts.relationships("/")
+	if err != nil {
+		return nil, err
+	}
+	main := parts.find(links, "officeDocument", "xl/workbook.xml")
+	if parts[main] == nil || path.Ext(main) == ".bin" { // .xlsb
+		return nil, errOtherArchive
+	}
+	links, err = parts.relationships(main)
+	if err != nil {
+		return nil, err
+	}
+	w := &workbook{parts: parts, sheets: map[string]string{}}
+	if err := w.loadSheets(main, links); err != nil {
+		return nil, err
+	}
+	if err := w.loadStyles(parts.find(links, "styles", "xl/styles.xml")); err != nil {
+		return nil, err
+	}
+	return w, r.loadStrings(w, parts.find(links, "sharedStrings", "xl/sharedStrings.xml"))
+}
+
+// loadSheets reads the list of sheets and the date system.
+func (w *workbook) loadSheets(main string, links []relationship) error {
+	targets := map[string]string{}
+	for _, link := range links {
+		targets[link.id] = link.target
+	}
+	isWorkbook := false
+	err := w.parts.read(main, func(p *xmlPart) {
+		isWorkbook = p.root == "workbook"
+		for section := range p.children() {
+			if section.Name.Local == "workbookPr" {
+				w.date1904, _ = strconv.ParseBool(attribute(section, "date1904"))
+			}
+			for e := range p.children() {
+				if e.Name.Local != "sheet" || attribute(e, "id") == "" { // a macro module has no part
+					continue
+				}
+				name := unescapeXML(attribute(e, "name"))
+				w.names = append(w.names, name)
+				w.sheets[name] = targets[attribute(e, "id")]
+				if len(w.names) > maxSheets {
+					p.fail(fmt.Errorf("it lists more than %d sheets", maxSheets))
+				}
+			}
+		}
+	})
+	if err == nil && !isWorkbook {
+		return errOtherArchive
+	}
+	return err
 }
 
 // openWorkbook makes r read one worksheet as a table.
-func (r *Reader) openWorkbook(file *io.SectionReader, o Options) (err error) {
-	defer recoverWorkbook(&err)
-	if file.Size() > maxWorkbookBytes {
-		return fmt.Errorf("the workbook or zip archive is larger than %d MiB: save the sheet as CSV, or extract the archive", maxWorkbookBytes>>20)
-	}
-	w := new(workbook)
-	if w.zip, err = zip.NewReader(file, file.Size()); err != nil {
-		return errors.New("the file is not a complete zip archive or workbook (is the download complete?)")
-	}
-	if !slices.ContainsFunc(w.zip.File, func(f *zip.File) bool { return f.Name == "xl/workbook.xml" }) {
-		return errors.New("the file is a zip archive or a spreadsheet other than .xlsx: extract it, or save the sheet as .xlsx or CSV")
-	}
-	if err := checkSizes(w.zip); err != nil {
+func (r *Reader) openWorkbook(file *io.SectionReader, o Options) error {
+	w, err := r.loadWorkbook(file)
+	if err != nil {
 		return err
 	}
-	if w.file, err = openMetadata(w.zip); err != nil {
-		return fmt.Errorf("the workbook is damaged: %w", err)
-	}
-	r.closers = append(r.closers, w.file)
-	if i := slices.IndexFunc(w.zip.File, isStrings); i >= 0 {
-		if err := r.loadStrings(w, w.zip.File[i]); err != nil {
-			return err
-		}
-	}
-	properties, err := w.file.GetWorkbookProps()
-	if err != nil {
-		return fmt.Errorf("the workbook is damaged: %w", err)
-	}
-	w.date1904 = properties.Date1904 != nil && *properties.Date1904
 	if r.info.Sheet, err = w.chooseSheet(o); err != nil {
 		return err
 	}
@@ -124,6 +145,7 @@ func (r *Reader) openWorkbook(file *io.SectionReader, o Options) (err error) {
 	if err != nil {
 		return err
 	}
+	rows.header = info.Header
 	if err := checkTypes(info.Columns, o.Table); err != nil {
 		return err
 	}
@@ -146,15 +168,8 @@ func (r *Reader) openWorkbook(file *io.SectionReader, o Options) (err error) {
 	return err
 }
 
-// recoverWorkbook turns a panic of excelize, which trusts the indexes in a file, into an error.
-func recoverWorkbook(err *error) {
-	if p := recover(); p != nil {
-		*err = fmt.Errorf("the workbook is damaged: %v", p)
-	}
-}
-
 func (w *workbook) chooseSheet(o Options) (string, error) {
-	names := w.file.GetSheetList()
+	names := w.names
 	if o.Sheet != "" {
 		if i := slices.IndexFunc(names, func(name string) bool { return strings.EqualFold(name, o.Sheet) }); i >= 0 {
 			return names[i], nil
@@ -212,34 +227,4 @@ func (w *workbook) sample(sheet string, count int, o Options) (s sampled, text [
 		s.rows[i] = append(row, make([]string, s.width-len(row))...)
 	}
 	return s, text, nil
-}
-
-// openPart opens the XML of a sheet.
-func (w *workbook) openPart(sheet string) (io.ReadCloser, error) {
-	var relations struct {
-		List []struct {
-			ID     string `xml:"Id,attr"`
-			Target string `xml:"Target,attr"`
-		} `xml:"Relationship"`
-	}
-	f, err := w.zip.Open("xl/_rels/workbook.xml.rels")
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	if err := xml.NewDecoder(f).Decode(&relations); err != nil {
-		return nil, err
-	}
-	for _, s := range w.file.WorkBook.Sheets.Sheet {
-		for _, r := range relations.List {
-			if s.Name != sheet || r.ID != s.ID {
-				continue
-			}
-			if name, absolute := strings.CutPrefix(r.Target, "/"); absolute {
-				return w.zip.Open(name)
-			}
-			return w.zip.Open(path.Join("xl", r.Target))
-		}
-	}
-	return nil, errors.New("its part is missing")
 }
