@@ -105,7 +105,11 @@ func (a *app) columns(format string, all []client.Raw) error {
 		return nil
 	}
 	if format == "csv" {
-		for _, row := range columnsOf(all, "").lines() {
+		t := columnsOf(all, "")
+		if _, err := a.out.Write(transfer.CSVHeader(t.head)); err != nil {
+			return err
+		}
+		for _, row := range t.rows {
 			if _, err := a.out.Write(transfer.CSVRow(nil, row)); err != nil {
 				return err
 			}

@@ -150,3 +150,16 @@ func TestColumnsOfValues(t *testing.T) {
 		}
 	}
 }
+
+func TestCSVHeaderOfResults(t *testing.T) {
+	t.Parallel()
+	result, err := doc.Form2.FromJSON([]byte(`{"=1+1":"=2+2"}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var b bytes.Buffer
+	a := &app{out: bufio.NewWriter(&b)}
+	if err := errors.Join(a.columns("csv", []client.Raw{result}), a.out.Flush()); err != nil || b.String() != "'=1+1\n'=2+2\n" {
+		t.Errorf("%q, %v", b.String(), err)
+	}
+}

@@ -1,6 +1,10 @@
 package dataset
 
-import "strings"
+import (
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
 
 // EscapeCell returns a string as a CSV cell that a spreadsheet shows as text. It puts an apostrophe in front of
 // a string that could start a formula. A string that only looks escaped gets one more, so that the import, which
@@ -20,6 +24,9 @@ func unescapeCell(cell string) string {
 }
 
 func needsEscape(s string) bool {
-	s = strings.TrimLeft(s, "' \n") // spreadsheets may trim white space before they look for a formula
-	return s == `\N` || s != "" && strings.IndexByte("=+-@\t\r", s[0]) >= 0
+	// Spreadsheets may trim white space before they look for a formula, and East Asian ones accept full-width signs.
+	const starts = "=+-@\t\r＝＋－＠"
+	s = strings.TrimLeftFunc(s, func(r rune) bool { return r == '\'' || unicode.IsSpace(r) && r != '\t' && r != '\r' })
+	first, _ := utf8.DecodeRuneInString(s)
+	return s == `\N` || strings.ContainsRune(starts, first)
 }

@@ -83,3 +83,21 @@ func TestEscapeCellRoundTrip(t *testing.T) {
 		}
 	}
 }
+
+// An escaped header returns as the field's name.
+func TestEscapedHeaderRoundTrip(t *testing.T) {
+	for _, name := range []string{"=1+1", "'=a", "-1", " @a", "\t", "+a ", "＝a", "\u3000=a"} {
+		cell := EscapeCell(name)
+		var file strings.Builder
+		if err := csv.NewWriter(&file).WriteAll([][]string{{"id", cell}, {"a", "b"}}); err != nil {
+			t.Fatal(err)
+		}
+		r, err := Open(strings.NewReader(file.String()), Options{})
+		if err != nil {
+			t.Fatalf("%q: %v", name, err)
+		}
+		if got := r.Info().Table.Columns[1].Name; got != name || cell != "'"+name {
+			t.Errorf("%q is written as %q, and returns as %q", name, cell, got)
+		}
+	}
+}

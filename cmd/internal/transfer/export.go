@@ -219,11 +219,7 @@ func (e *exportRun) write(ctx context.Context, w io.Writer) (size int64, err err
 		return exit.Bare(err)
 	}
 	if e.Format == FormatCSV {
-		header := make([]string, len(e.Fields))
-		for i, name := range e.Fields {
-			header[i] = dataset.EscapeCell(name)
-		}
-		if err := flush(CSVRow(nil, header)); err != nil {
+		if err := flush(CSVHeader(e.Fields)); err != nil {
 			return size, err
 		}
 	}
@@ -307,6 +303,15 @@ func (e *exportRun) appendForeign(dst []byte, raw doc.Raw, cutTimes bool) ([]byt
 		how |= doc.CutTimes
 	}
 	return doc.AppendExtendedJSON(dst, raw, how)
+}
+
+// CSVHeader returns a row of field names, which are escaped like the strings of CellText.
+func CSVHeader(names []string) []byte {
+	cells := make([]string, len(names))
+	for i, name := range names {
+		cells[i] = dataset.EscapeCell(name)
+	}
+	return CSVRow(nil, cells)
 }
 
 // CSVRow appends a row. Readers skip an empty line, so a single empty cell has quotes.
