@@ -16,6 +16,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/proof/chaos"
@@ -57,6 +58,7 @@ type app struct {
 // Main runs one command line and answers the exit code. Cancelling ctx is the
 // user's Ctrl-C: a node shuts down in order, other commands stop.
 func Main(ctx context.Context, p Process) int {
+	p.Out, p.Err = display.Filter(p.Out), display.Filter(p.Err)
 	a := &app{Process: p, out: bufio.NewWriterSize(p.Out, 64<<10)}
 	err := a.run(ctx)
 	if flushErr := a.out.Flush(); err == nil && flushErr != nil {

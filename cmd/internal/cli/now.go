@@ -129,7 +129,8 @@ func (a *app) showNow(c *cli.Context) error {
 			case once:
 				_, err = a.out.WriteString(v.String())
 			default: // home, the picture, and nothing of the last one behind it
-				_, err = a.out.WriteString("\x1b[H" + strings.ReplaceAll(v.String(), "\n", "\x1b[K\n") + "\x1b[J")
+				picture := strings.ReplaceAll(display.Escape(v.String()), "\n", "\x1b[K\n")
+				_, err = fmt.Fprint(display.Unfiltered(a.Out), "\x1b[H"+picture+"\x1b[J")
 			}
 			if err == nil {
 				err = a.out.Flush()

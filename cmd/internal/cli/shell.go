@@ -295,7 +295,7 @@ func (s *shell) talk(ctx context.Context) error {
 	t := term.NewTerminal(struct {
 		io.Reader
 		io.Writer
-	}{&keys{in}, s.app.Out}, "")
+	}{&keys{in}, display.Unfiltered(s.app.Out)}, "")
 	kept := s.app.keptLines()
 	t.History = kept
 	t.AutoCompleteCallback = func(line string, pos int, key rune) (string, int, bool) {
@@ -361,7 +361,7 @@ func (s *shell) complete(ctx context.Context, screen io.Writer, line string, pos
 	part, all := s.candidates(ctx, before)
 	var fit []string
 	for _, c := range all {
-		if strings.HasPrefix(c, part) {
+		if strings.HasPrefix(c, part) && display.Escape(c) == c { // the line editor writes to the terminal itself
 			fit = append(fit, c)
 		}
 	}

@@ -83,7 +83,9 @@ func (a *app) verifyLocal(ctx context.Context, f verifyFlags) error {
 	why := error(nil)
 	if !chaos.Isolated() {
 		var code int
-		if code, why = chaos.Isolate(ctx, a.Args, a.In, a.Out, a.Err); why == nil {
+		// The child is this program, and filters its own output.
+		code, why = chaos.Isolate(ctx, a.Args, a.In, display.Unfiltered(a.Out), display.Unfiltered(a.Err))
+		if why == nil {
 			if code == exit.OK {
 				return nil
 			}

@@ -108,7 +108,7 @@ func (p *Progress) finish() {
 
 func (p *Progress) eraseLocked() {
 	if p.drawn {
-		fmt.Fprint(p.w, "\r\x1b[K")
+		fmt.Fprint(Unfiltered(p.w), "\r\x1b[K")
 		p.drawn = false
 	}
 }
@@ -119,10 +119,11 @@ func (p *Progress) drawLocked() {
 		fmt.Fprintln(p.w, text)
 		return
 	}
+	text = Escape(text)
 	if r := []rune(text); len(r) >= p.columns { // a wrapped bar cannot be erased
 		text = string(r[:p.columns-1])
 	}
-	fmt.Fprint(p.w, "\r"+text+"\x1b[K")
+	fmt.Fprint(Unfiltered(p.w), "\r"+text+"\x1b[K")
 	p.drawn = true
 }
 

@@ -1,4 +1,4 @@
-// Package display formats numbers, names and progress for a terminal.
+// Package display formats numbers, names and progress for a terminal, and keeps data from controlling it.
 package display
 
 import (
@@ -60,6 +60,9 @@ func Duration(d time.Duration) string {
 
 // Terminal says whether a stream is one, and its width.
 func Terminal(stream any) (columns int, ok bool) {
+	if s, filtered := stream.(*screen); filtered {
+		stream = s.terminal
+	}
 	f, isFile := stream.(*os.File)
 	if !isFile || !term.IsTerminal(int(f.Fd())) {
 		return 0, false

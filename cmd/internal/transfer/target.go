@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router"
 )
@@ -77,7 +78,7 @@ func linkEnd(name string) (string, error) {
 
 // pack runs write on f, packed where path says so. An error of the file names
 // path; one of the documents' source comes back as it is.
-func pack(f *os.File, path string, write func(io.Writer) error) error {
+func pack(f io.Writer, path string, write func(io.Writer) error) error {
 	out := &targetWriter{f: f}
 	buffered := bufio.NewWriterSize(out, 256<<10)
 	var err error
@@ -100,7 +101,7 @@ func pack(f *os.File, path string, write func(io.Writer) error) error {
 
 // targetWriter keeps the error of its file.
 type targetWriter struct {
-	f   *os.File
+	f   io.Writer
 	err error
 }
 
@@ -141,7 +142,11 @@ func writeStream(ctx context.Context, path string, info fs.FileInfo, write func(
 		}
 	}
 	unblock := context.AfterFunc(ctx, func() { _ = f.SetWriteDeadline(time.Unix(1, 0)) })
-	err := pack(f, path, write)
+	var out io.Writer = f
+	if info.Mode()&fs.ModeCharDevice != 0 { // such as /dev/stdout on a terminal
+		out = display.Filter(f)
+	}
+	err := pack(out, path, write)
 	unblock()
 	if closeErr := f.Close(); err == nil {
 		err = ofTarget(path, closeErr)
