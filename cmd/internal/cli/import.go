@@ -279,6 +279,9 @@ func (a *app) liveImport(c *cli.Context, m *transfer.Importer) error {
 	if !c.Bool("check") {
 		return m.Live(c.Context, o)
 	}
+	if c.IsSet("parallel") {
+		a.say("warning: --parallel has no effect with --check")
+	}
 	return m.Check(c.Context, o, func(report *transfer.CheckReport) error {
 		if asJSON {
 			return a.printJSON(report)

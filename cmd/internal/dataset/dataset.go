@@ -66,6 +66,30 @@ type Info struct {
 	Format   Format
 	Table    TableInfo // of CSV, TSV and XLSX
 	Sheet    string
+	// Ignored are the options that were set, but have no meaning for this file. They are named as in OptionError.
+	Ignored []string
+}
+
+// ignoredOptions lists the options that a format has no use for. They are no error, because one import can
+// have files of several formats.
+func ignoredOptions(format Format, o Options) (names []string) {
+	isTable := format == CSV || format == TSV || format == XLSX
+	t := o.Table
+	for _, option := range []struct {
+		name         string
+		set, applies bool
+	}{
+		{"encoding", o.Encoding != "", format != BSON},
+		{"delimiter", t.Delimiter != 0, isTable},
+		{"header", t.Header != 0, isTable},
+		{"decimal", t.Decimal != 0, isTable && (format != XLSX || len(t.Types) > 0)}, // a sheet's text needs a type to be parsed
+		{"types", len(t.Types) > 0, isTable},
+	} {
+		if option.set && !option.applies {
+			names = append(names, option.name)
+		}
+	}
+	return names
 }
 
 // formatNames describe the formats that are not tables.
@@ -239,6 +263,9 @@ func Open(r io.Reader, o Options) (*Reader, error) {
 	if err != nil && broken != nil && broken != io.EOF {
 		return nil, broken // the start looks like nothing because it is cut
 	}
+	if err == nil {
+		out.info.Ignored = ignoredOptions(out.info.Format, o)
+	}
 	return out, err
 }
 
@@ -251,7 +278,7 @@ func open(raw *bufio.Reader, packing Packing, o Options) (*Reader, error) {
 		return openContainer(raw, Info{Packing: packing, Format: format}, o)
 	}
 	if o.Sheet != "" {
-		return nil, errors.New("a sheet is named, but the file is not an Excel workbook")
+		return nil, errors.New(cmp.Or(otherKind(head), "a sheet is named, but the file is not an Excel workbook"))
 	}
 	if o.Format == BSON || o.Format == "" && isBSON(head) {
 		out := &Reader{info: Info{Packing: packing, Format: BSON}, r: &dump{r: raw, max: o.MaxRecord}}

@@ -215,3 +215,33 @@ func TestLongerNumbers(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 }
+
+// An option is honored, rejected, or reported as ignored.
+func TestIgnoredOptions(t *testing.T) {
+	table := TableOptions{Delimiter: ';', Header: 1, Decimal: ',', Types: map[string]Type{"a": Text}}
+	all := Options{Encoding: "utf-8", Table: table}
+	workbook := partsOf(textAndDate).zip(t)
+	for _, tc := range []struct {
+		name, file string
+		o          Options
+		want       string
+	}{
+		{"CSV", "a;b\n1;2\n", all, ""},
+		{"JSON lines", `{"a":1}`, all, "delimiter header decimal types"},
+		{"JSON", `[{"a":1}]`, all, "delimiter header decimal types"},
+		{"GeoJSON", `{"type":"FeatureCollection","features":[]}`, all, "delimiter header decimal types"},
+		{"BSON", "\x05\x00\x00\x00\x00", all, "encoding delimiter header decimal types"},
+		{"no options", `{"a":1}`, Options{Table: TableOptions{ID: "_id"}}, ""},
+		{"a workbook", workbook, Options{Table: TableOptions{Header: 1, Decimal: ','}}, "decimal"},
+		{"a workbook with types", workbook, Options{Table: TableOptions{Decimal: ',', Types: table.Types}}, ""},
+	} {
+		r, err := Open(strings.NewReader(tc.file), tc.o)
+		if err != nil {
+			t.Fatalf("%s: %v", tc.name, err)
+		}
+		if got := strings.Join(r.Info().Ignored, " "); got != tc.want {
+			t.Errorf("%s: %q are ignored, want %q", tc.name, got, tc.want)
+		}
+		r.Close()
+	}
+}

@@ -201,7 +201,7 @@ func (m *Importer) open(ctx context.Context) (closing func() error, err error) {
 		if rejects, err = os.Create(name); err != nil {
 			return closing, exit.Refusedf("--rejects %s cannot be written: %w", name, exit.Bare(err))
 		}
-		m.rejects = rejects
+		m.rejects = display.Filter(rejects)
 	}
 	m.db, err = m.Connect(ctx)
 	return closing, err
@@ -243,6 +243,9 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 	run.report = bar.Line
 	if text := takenFor(src.info); text != "" {
 		bar.Line("%s: %s", run.source, text)
+	}
+	for _, option := range src.info.Ignored {
+		bar.Line("%s: warning: --%s has no effect on this file (%s)", run.source, option, src.info)
 	}
 	var notBegun error
 	// Creating a collection is a write like others: it waits for space.
