@@ -242,6 +242,7 @@ func TestAPIAccess(t *testing.T) {
 		browser.wantHeader(preflight, "Access-Control-Allow-Methods", "DELETE, GET, PATCH, PUT")
 		browser.wantHeader(preflight, "Access-Control-Allow-Credentials", "")
 		owner.wantHeader(owner.want("GET c/documents/bob/1", "200 …", "Origin: "+page), "Access-Control-Allow-Origin", page)
+		owner.want("GET c/documents/bob/1", "200 …", "Origin: "+page, "Authorization: bearer "+ownerKey)
 	})
 
 	t.Run("keys", func(t *testing.T) {

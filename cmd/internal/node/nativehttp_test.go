@@ -176,7 +176,7 @@ func TestNativeOverHTTP(t *testing.T) {
 	}
 	expect(get, map[uint64]api.Code{1: api.CodeOK, 0: api.CodeNotLoggedIn}, "Authorization", "Bearer "+key+"x")
 	expect(get+frame(api.KindDropCollection, 3, &api.DropCollectionRequest{Name: "tasks"}),
-		map[uint64]api.Code{1: api.CodeOK, 2: api.CodeOK, 3: api.CodeNotAllowed}, "Authorization", "Bearer "+key, "Origin", appOrigin)
+		map[uint64]api.Code{1: api.CodeOK, 2: api.CodeOK, 3: api.CodeNotAllowed}, "Authorization", "bearer "+key, "Origin", appOrigin)
 
 	socket := dialNativeSocket(t, a.base, from(appOrigin))
 	if code := codeOf(socket, api.KindGet, getTask); code != api.CodeNotLoggedIn {

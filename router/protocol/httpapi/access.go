@@ -97,7 +97,8 @@ func ConnContext(ctx context.Context, c net.Conn) context.Context {
 // hasCredentials reports whether the Authorization header has a token or a password.
 func (c *call) hasCredentials() bool {
 	_, _, password := c.r.BasicAuth()
-	return password || strings.HasPrefix(c.r.Header.Get("Authorization"), "Bearer ")
+	_, bearer := web.BearerToken(c.r)
+	return password || bearer
 }
 
 // checkCookie ends a stream whose browser session has expired or logged out. The principal knows of neither.
@@ -118,7 +119,7 @@ func (c *call) authenticate() error {
 	authorization := c.r.Header.Get("Authorization")
 	open := len(e.Opts.Placement.View().Users) == 0
 	// A browser adds cookies, passwords and certificates by itself, also for the page of another origin.
-	if c.crossOrigin && !open && !strings.HasPrefix(authorization, "Bearer ") {
+	if _, bearer := web.BearerToken(c.r); c.crossOrigin && !open && !bearer {
 		return api.Refuse(api.CodeNotLoggedIn, "authentication required: a cross-origin request needs a bearer token or an API key")
 	}
 	conn, _ := c.r.Context().Value(connectionKey{}).(*connection)

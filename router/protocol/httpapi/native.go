@@ -18,6 +18,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router/protocol/web"
 )
 
 const (
@@ -150,7 +151,7 @@ func serveNativePost(ctx context.Context, c *call, _ *struct{}) error {
 // loginFrame returns the login for the request's bearer token, or nil if the request needs none.
 func (c *call) loginFrame() (*wire.Frame, error) {
 	authorization := c.r.Header.Get("Authorization")
-	token, bearer := strings.CutPrefix(authorization, "Bearer ")
+	token, bearer := web.BearerToken(c.r)
 	switch {
 	case authorization == "":
 		return nil, c.authenticate() // a cluster without users, or a client certificate
@@ -159,7 +160,7 @@ func (c *call) loginFrame() (*wire.Frame, error) {
 	case !certs.Private(c.conn()):
 		return nil, api.Refuse(api.CodeNotLoggedIn, "tokens are not accepted over an unencrypted connection (use HTTPS)")
 	}
-	login := &api.LoginRequest{Mechanism: api.LoginToken, Payload: []byte(strings.TrimSpace(token))}
+	login := &api.LoginRequest{Mechanism: api.LoginToken, Payload: []byte(token)}
 	return &wire.Frame{Kind: api.KindLogin, Request: 1, Body: login.AppendTo(nil)}, nil
 }
 

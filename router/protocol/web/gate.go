@@ -81,11 +81,11 @@ func (g *Gate) identify(r *http.Request, v *placement.View) (*auth.Identity, err
 		}
 		return g.o.Logins.Password(r.Context(), user, password, r.RemoteAddr)
 	}
-	if token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer "); ok {
+	if token, ok := BearerToken(r); ok {
 		if err := g.confidential(r); err != nil {
 			return nil, err
 		}
-		return g.o.Logins.Token(r.Context(), strings.TrimSpace(token), r.RemoteAddr, "http")
+		return g.o.Logins.Token(r.Context(), token, r.RemoteAddr, "http")
 	}
 	if who := g.openSession(r, v); who != nil {
 		return who, nil
@@ -95,6 +95,15 @@ func (g *Gate) identify(r *http.Request, v *placement.View) (*auth.Identity, err
 		g.o.Logins.Certificate(name, r.RemoteAddr, "http")
 	}
 	return &auth.Identity{User: name}, nil
+}
+
+// BearerToken returns the token in a request's Authorization header. The scheme ignores case (RFC 9110, section 11.1).
+func BearerToken(r *http.Request) (token string, ok bool) {
+	scheme, token, found := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !found || !strings.EqualFold(scheme, "Bearer") {
+		return "", false
+	}
+	return strings.TrimSpace(token), true
 }
 
 // confidential refuses passwords and tokens that others on the network could read.

@@ -73,6 +73,9 @@ func TestGate(t *testing.T) {
 	basic := func(user, password string) func(*http.Request) {
 		return func(r *http.Request) { r.SetBasicAuth(user, password) }
 	}
+	authorization := func(value string) func(*http.Request) {
+		return func(r *http.Request) { r.Header.Set("Authorization", value) }
+	}
 	good := cookies[0].Value
 	for _, tc := range []struct {
 		name       string
@@ -87,6 +90,8 @@ func TestGate(t *testing.T) {
 	}{
 		{"nobody", closed, false, "", "GET", away, "db1", nil, 401, "log in"},
 		{"a password", closed, false, "", "GET", away, "db1", basic("ada", "p"), 200, "hello ada"},
+		{"a password in any case", closed, false, "", "GET", away, "db1", authorization("bASIC YWRhOnA="), 200, "hello ada"},
+		{"a token in any case", closed, false, "ada", "GET", away, "db1", authorization("bEARER x"), 401, "invalid token"},
 		{"a wrong one", closed, false, "", "GET", away, "db1", basic("ada", "q"), 401, "wrong"},
 		{"the nodes' name", closed, false, "", "GET", away, "db1", basic(api.NodeUser, "nodes"), 401, "wrong"},
 		{"without the right", closed, false, "", "GET", away, "db1", basic("bob", "p"), 403, "manage"},
