@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+	"golang.org/x/oauth2"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -124,12 +125,14 @@ func (a *app) deviceFlow(ctx context.Context, s *storedLogin) error {
 		config.Scopes = append(config.Scopes, refresh)
 	}
 	ctx = withProviderTimeout(ctx)
-	device, err := config.DeviceAuth(ctx)
+	// Keycloak requires PKCE in every flow of a client that has it. Providers that do not know it ignore the parameters.
+	verifier := oauth2.GenerateVerifier()
+	device, err := config.DeviceAuth(ctx, oauth2.S256ChallengeOption(verifier))
 	if err != nil {
 		return err
 	}
 	a.say("to log in, open %q and confirm the code %q", cmp.Or(device.VerificationURIComplete, device.VerificationURI), device.UserCode)
-	tokens, err := config.DeviceAccessToken(ctx, device)
+	tokens, err := config.DeviceAccessToken(ctx, device, oauth2.VerifierOption(verifier))
 	if errors.Is(err, context.DeadlineExceeded) && time.Now().After(device.Expiry) {
 		return errors.New("the code has expired (run idb login again)")
 	} else if err != nil {

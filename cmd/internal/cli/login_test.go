@@ -13,16 +13,18 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
+	"golang.org/x/oauth2"
 
 	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
-// deviceProvider confirms every device login at once. Its first token is about to expire. scripts/sso has a real
-// provider.
+// deviceProvider confirms every device login at once, and requires PKCE. Its first token is about to expire.
+// scripts/sso has a real provider.
 func deviceProvider(t *testing.T) (issuer string, refreshes, revocations *atomic.Int32) {
 	public, private, _ := ed25519.GenerateKey(nil)
 	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: private}, nil)
 	refreshes, revocations = new(atomic.Int32), new(atomic.Int32)
+	var challenge atomic.Value
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		self := "http://" + r.Host
 		var page any = map[string]string{"issuer": self, "jwks_uri": self + "/keys", "device_authorization_endpoint": self + "/device", "token_endpoint": self + "/token", "revocation_endpoint": self + "/revoke"}
@@ -30,6 +32,7 @@ func deviceProvider(t *testing.T) (issuer string, refreshes, revocations *atomic
 		case "/keys":
 			page = jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: public}}}
 		case "/device":
+			challenge.Store(r.FormValue("code_challenge_method") + " " + r.FormValue("code_challenge"))
 			page = map[string]any{"device_code": "d", "user_code": "WXYZ", "verification_uri": self + "/confirm", "interval": 1}
 		case "/revoke":
 			revocations.Add(1)
@@ -38,6 +41,9 @@ func deviceProvider(t *testing.T) (issuer string, refreshes, revocations *atomic
 			if r.FormValue("refresh_token") == "r" {
 				refreshes.Add(1)
 				lifetime = time.Hour
+			} else if challenge.Load() != "S256 "+oauth2.S256ChallengeFromVerifier(r.FormValue("code_verifier")) {
+				http.Error(w, "PKCE verification failed", http.StatusBadRequest)
+				return
 			}
 			claims, _ := json.Marshal(map[string]any{"iss": self, "aud": "idb", "sub": "ada", "exp": time.Now().Add(lifetime).Unix()})
 			signed, _ := signer.Sign(claims)
