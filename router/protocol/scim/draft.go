@@ -2,10 +2,8 @@ package scim
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -64,7 +62,8 @@ func (d *draft) patch(body []byte) error {
 	return nil
 }
 
-// edit applies one operation. It skips the standard attributes and the extensions that are not stored.
+// edit applies one operation. It skips attributes and extensions that are not stored, so that they cannot block a
+// deactivation in the same request.
 func (d *draft) edit(op, target string, value any) error {
 	if target == "" || strings.EqualFold(target, d.kind.schema.ID) {
 		values, ok := value.(object)
@@ -81,19 +80,19 @@ func (d *draft) edit(op, target string, value any) error {
 	target = d.kind.relative(target)
 	p, ok := parsePath(target)
 	attribute, stored := d.kind.schema.Attributes.ContainsAttribute(p.attribute)
-	_, standard := d.kind.standard.Attributes.ContainsAttribute(p.attribute)
+	_, storedSub := attribute.SubAttributes().ContainsAttribute(p.sub)
 	switch {
-	case strings.HasPrefix(strings.ToLower(target), "urn:"), standard && !stored:
+	case p.attribute != "" && !stored, ok && p.sub != "" && attribute.HasSubAttributes() && !storedSub:
 		return nil
 	case !ok || !stored || !p.resolve(attribute):
-		return invalid(scimerrors.ScimTypeInvalidPath, "unknown or unsupported path %.200q", target)
+		return invalid(scimerrors.ScimTypeInvalidPath, "invalid or unsupported path %.200q", target)
 	case p.attribute == "members":
 		return d.editMembers(op, p, value)
 	case op != "remove" && value == nil:
 		return d.edit("remove", target, nil)
 	case op == "remove" && attribute.Required():
 		return invalid(scimerrors.ScimTypeMutability, "%s cannot be removed", p.attribute)
-	case op == "remove" && p.key == "" && p.sub == "":
+	case op == "remove" && p.isWhole():
 		delete(d.attributes, p.attribute)
 		return nil
 	case attribute.MultiValued():
@@ -114,7 +113,7 @@ func (d *draft) edit(op, target string, value any) error {
 func (d *draft) editList(op string, p path, attribute schema.CoreAttribute, value any) error {
 	list, _ := d.attributes[p.attribute].([]any)
 	switch {
-	case p.key == "" && p.sub == "":
+	case p.isWhole():
 		if op == "replace" {
 			list = nil
 		}
@@ -126,8 +125,12 @@ func (d *draft) editList(op string, p path, attribute schema.CoreAttribute, valu
 	case op == "remove" && p.sub == "":
 		list = slices.DeleteFunc(list, p.selects)
 	default:
-		if op != "remove" && p.key != "" && !slices.ContainsFunc(list, p.selects) {
-			list = append(list, object{p.key: p.value}) // as Microsoft Entra ID expects
+		if op != "remove" && len(p.where) > 0 && !slices.ContainsFunc(list, p.selects) { // as Microsoft Entra ID expects
+			element := object{}
+			for _, e := range p.where {
+				element[e.name] = e.value
+			}
+			list = append(list, element)
 		}
 		for _, element := range list {
 			if !p.selects(element) {
@@ -163,11 +166,11 @@ func editElement(element object, op string, p path, attribute schema.CoreAttribu
 }
 
 func (d *draft) editMembers(op string, p path, value any) error {
-	switch {
-	case op == "remove" && p.key == "value" && p.sub == "":
-		d.members[p.value] = false
+	switch id, one := p.member(); {
+	case op == "remove" && one:
+		d.members[id] = false
 		return nil
-	case p.key != "" || p.sub != "":
+	case !p.isWhole():
 		return invalid(scimerrors.ScimTypeInvalidPath, `a member can only be added, or removed with members[value eq "ID"]`)
 	case op == "replace", op == "remove" && value == nil:
 		d.members, d.cleared = map[string]bool{}, true
@@ -216,56 +219,4 @@ func listOf(value any) []any {
 		return list
 	}
 	return []any{value}
-}
-
-// path is the target of an operation: attribute[key eq value].sub, where the last two parts are optional.
-type path struct{ attribute, key, value, sub string }
-
-var (
-	pathSyntax     = regexp.MustCompile(`^(\w+)(?:\[(.+)\])?(?:\.([\w$]+))?$`)
-	equalitySyntax = regexp.MustCompile(`^\s*(\S+)\s+(?i:eq)\s+(".*"|true|false)\s*$`)
-)
-
-func parsePath(text string) (p path, ok bool) {
-	m := pathSyntax.FindStringSubmatch(text)
-	if m == nil {
-		return p, false
-	}
-	p.attribute, p.sub, ok = m[1], m[3], true
-	if m[2] != "" {
-		p.key, p.value, ok = parseEquality(m[2])
-	}
-	return p, ok
-}
-
-// parseEquality reads the filter `attribute eq value`. A boolean is returned as text.
-func parseEquality(filter string) (attribute, value string, ok bool) {
-	m := equalitySyntax.FindStringSubmatch(filter)
-	var decoded any
-	if m == nil || json.Unmarshal([]byte(m[2]), &decoded) != nil {
-		return "", "", false
-	}
-	return m[1], fmt.Sprint(decoded), true
-}
-
-// resolve gives the names their spelling in the schema, and reports whether the attribute has such parts.
-func (p *path) resolve(attribute schema.CoreAttribute) bool {
-	p.attribute = attribute.Name()
-	for _, name := range []*string{&p.key, &p.sub} {
-		if *name == "" {
-			continue
-		}
-		sub, ok := attribute.SubAttributes().ContainsAttribute(*name)
-		if !ok {
-			return false
-		}
-		*name = sub.Name()
-	}
-	return p.key == "" || attribute.MultiValued()
-}
-
-// selects reports whether an element of a list is an object that the path's filter matches.
-func (p path) selects(element any) bool {
-	o, ok := element.(object)
-	return ok && (p.key == "" || strings.EqualFold(fmt.Sprint(o[p.key]), p.value))
 }

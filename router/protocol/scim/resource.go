@@ -18,8 +18,7 @@ type object = map[string]any
 type resourceType struct {
 	groups        bool
 	nameAttribute string
-	standard      schema.Schema // all that RFC 7643 defines
-	schema        schema.Schema // the part that is stored
+	schema        schema.Schema // the part of RFC 7643 that is stored
 }
 
 // resourceTypes are keyed by their endpoints.
@@ -29,10 +28,9 @@ var resourceTypes = map[string]*resourceType{
 }
 
 func newResourceType(groups bool, standard schema.Schema, stored ...string) *resourceType {
-	t := &resourceType{groups, stored[0], standard, standard}
+	t := &resourceType{groups, stored[0], standard}
 	t.schema.Attributes = slices.DeleteFunc(slices.Clone(standard.Attributes), func(a schema.CoreAttribute) bool { return !slices.Contains(stored, a.Name()) })
 	t.schema.Attributes = append(t.schema.Attributes, schema.SimpleCoreAttribute(schema.SimpleStringParams(schema.StringParams{Name: "externalId", CaseExact: true})))
-	t.standard.Attributes = slices.Concat(standard.Attributes, schema.CommonAttributes())
 	return t
 }
 

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -186,7 +185,7 @@ func (c *call) list(w http.ResponseWriter, dir *placement.Directory) error {
 		if err != nil {
 			return err
 		}
-		matches = slices.Values(found)
+		matches = found
 	}
 	start, count = max(start, 1), min(count, maxResults)
 	total, page := 0, []object{}
@@ -200,20 +199,6 @@ func (c *call) list(w http.ResponseWriter, dir *placement.Directory) error {
 		"totalResults": total, "startIndex": start, "itemsPerPage": len(page), "Resources": page,
 	})
 	return nil
-}
-
-// find evaluates the filters that providers send, all of which an index answers.
-func (c *call) find(dir *placement.Directory, filter string) ([]*placement.Provisioned, error) {
-	attribute, value, ok := parseEquality(filter)
-	switch attribute = c.kind.relative(attribute); {
-	case ok && strings.EqualFold(attribute, c.kind.nameAttribute):
-		return dir.Find(c.section, placement.ByName, value), nil
-	case ok && strings.EqualFold(attribute, "externalId"):
-		return dir.Find(c.section, placement.ByExternalID, value), nil
-	case ok && c.kind.groups && strings.EqualFold(attribute, "members.value"):
-		return dir.Find(c.section, placement.ByMembership, value), nil
-	}
-	return nil, invalid(scimerrors.ScimTypeInvalidFilter, `a filter has the form ATTRIBUTE eq "TEXT", with %s, externalId, or a group's members.value`, c.kind.nameAttribute)
 }
 
 // resource returns an entry with the attributes that the request selects.

@@ -92,7 +92,7 @@ func TestUsers(t *testing.T) {
 			{"op":"Replace","path":"active","value":"False"}`), `"active":false`, `"emails":[{"type":"work","value":"a@corp"}]`, `"name":{"givenName":"Ada"}`},
 		{patch(ada, `{"op":"replace","value":{"id":"other","name":{"familyName":"L"},"emails[type eq \"work\"].value":"b@corp"}}`), `"familyName":"L","givenName":"Ada"`, "b@corp", "!a@corp", "!other"},
 		{patch(ada, `{"op":"remove","path":"emails[type eq \"work\"]"}`), "=200", "!b@corp"},
-		{patch(ada, `{"op":"replace","path":"active","value":true},{"op":"replace","path":"activ","value":true}`), "=400", "invalidPath"},
+		{patch(ada, `{"op":"replace","path":"active","value":true},{"op":"remove","path":"emails[type]"}`), "=400", "invalidPath"},
 		{patch(ada, `{"op":"replace","path":"active","value":"perhaps"}`), "=400"},
 		{patch(ada, `{"op":"replace","value":{"active":null}},{"op":"add","path":"active"}`), "=200", `"active":false`},
 		{patch(ada, `{"op":"remove","path":"active"}`), "=200", `"active":false`},
@@ -144,6 +144,85 @@ func TestGroups(t *testing.T) {
 	p.want("GET /Users/"+a, ids...)
 	p.want(patch(staff, members("add", a)), "=204")
 	p.want("GET /Groups?excludedAttributes=members&filter="+url.QueryEscape(`members.value eq "`+a+`"`), id, "!members")
+}
+
+func TestFilters(t *testing.T) {
+	p := newProvider(t)
+	ada, bob := p.user("ada"), p.user("bob")
+	p.want(patch("/Users/"+ada, `{"op":"add","path":"emails","value":[{"type":"work","value":"A&a@corp","primary":true},
+		{"type":"home","value":"a@home"}]},{"op":"add","value":{"displayName":"Ada \"and\" [L]","name.givenName":"Ada"}}`), "=200")
+	p.want(patch("/Users/"+bob, `{"op":"add","path":"active","value":false}`), "=200")
+	staff := p.want(`POST /Groups {`+groupSchema+`,"displayName":"staff","members":[{"value":"`+ada+`"}]}`, "=201")
+	ids := strings.NewReplacer("ADA", ada, "BOB", bob, "STAFF", staff)
+	const none, rejected = `"totalResults":0`, "invalidFilter"
+	for request, want := range map[string]string{
+		`Groups id eq "STAFF" and members[value eq "ADA"]`:                         staff,
+		`Groups id eq "STAFF" AND members eq "ADA"`:                                staff,
+		`Groups members.value eq "ADA" and displayName eq "Staff"`:                 staff,
+		`Groups id eq "STAFF" and members[value eq "BOB"]`:                         none,
+		`Groups id eq "ADA"`:                                                       none,
+		`Users emails[type eq "work"].value eq "a&a@CORP"`:                         ada,
+		`Users emails[type eq "work" and value eq "a&a@corp"]`:                     ada,
+		`Users emails[primary eq true]`:                                            ada,
+		`Users emails[type eq "work"].value eq "a@home"`:                           none,
+		`Users emails.value eq "a@home" and emails.type eq "work"`:                 ada,
+		`Users emails eq "a@home"`:                                                 ada,
+		`Users displayName eq "Ada \"and\" [L]"`:                                   ada,
+		`Users urn:ietf:params:scim:schemas:core:2.0:User:name.givenName eq "ada"`: ada,
+		`Users active eq false`:                                                    bob,
+		`Users userName eq "bob" and active eq true`:                               none,
+		`Users userName eq "bob" and externalId eq "x-ada"`:                        none,
+		`Users externalId eq x-bob`:                                                bob,
+		`Users id eq "ADA" and manager eq "BOB"`:                                   none,
+		`Users title eq "Dr"`:                                                      rejected,
+		`Users emails[kind eq "work"]`:                                             rejected,
+		`Users emails[type eq "work"`:                                              rejected,
+		`Users emails[type eq "work"].value`:                                       rejected,
+		`Users userName[value eq "ada"]`:                                           rejected,
+		`Users userName sw "a"`:                                                    rejected,
+		`Users userName eq "ada" and`:                                              rejected,
+		`Users name eq "Ada"`:                                                      rejected,
+		`Groups members[type eq "User"]`:                                           rejected,
+		`Users ` + strings.Repeat(`active eq true and `, 16) + `active eq true`:    rejected,
+	} {
+		kind, filter, _ := strings.Cut(ids.Replace(request), " ")
+		texts := []string{want}
+		if want != none && want != rejected {
+			texts = []string{`"id":"` + want, `"totalResults":1`}
+		}
+		p.want("GET /"+kind+"?filter="+url.QueryEscape(filter), texts...)
+	}
+}
+
+// A provider sends its whole attribute mapping along with a deactivation.
+func TestPatchIgnoresUnknownAttributes(t *testing.T) {
+	p := newProvider(t)
+	for i, operation := range []string{
+		`{"op":"Add","path":"department","value":"x"}`,
+		`{"op":"Remove","path":"cost-center"}`,
+		`{"op":"Add","path":"badges[level gt 3].name","value":"x"}`,
+		`{"op":"Add","path":"name.nickname","value":"x"}`,
+		`{"op":"Add","path":"emails[type eq \"work\"].verified","value":true}`,
+		`{"op":"Replace","value":{"schemas":["x"],"custom field":1,"name":{"nickname":"x"}}}`,
+	} {
+		user := "/Users/" + p.user(fmt.Sprint("user", i))
+		p.want(patch(user, operation+`,{"op":"Replace","path":"active","value":"False"}`), "=200", `"active":false`, `!"x"`, "!emails")
+	}
+	p.want(patch("/Users/"+p.user("ada"), `{"op":"add","path":"emails[type eq \"work\" and primary eq true].value","value":"a@corp"}`),
+		`"emails":[{"primary":true,"type":"work","value":"a@corp"}]`)
+}
+
+func FuzzFilter(f *testing.F) {
+	f.Add(`id eq "a" and members[value eq "b"]`)
+	f.Add(`emails[type eq "w\\" and primary eq true].value eq x and name.givenName eq "\u0041"`)
+	f.Fuzz(func(t *testing.T, filter string) {
+		for _, kind := range resourceTypes {
+			c := &call{kind: kind}
+			if _, err := c.find(&placement.Directory{}, filter); err != nil && problemOf(err).Status != http.StatusBadRequest {
+				t.Error(err)
+			}
+		}
+	})
 }
 
 func FuzzPatch(f *testing.F) {
