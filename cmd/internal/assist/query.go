@@ -23,6 +23,8 @@ type Page struct {
 	Results []doc.Raw
 	// Truncated names the limit that excluded further results; empty if there are no more.
 	Truncated string
+	// Oversized is the first result, if it exceeds MaxBytes by itself. Results is empty then.
+	Oversized doc.Raw
 
 	bytes int
 }
@@ -36,6 +38,9 @@ func (p *Page) Add(result doc.Raw) bool {
 		p.Truncated = fmt.Sprintf("the limit of %d results", p.MaxResults)
 	case p.bytes+size > p.MaxBytes:
 		p.Truncated = fmt.Sprintf("the limit of %d bytes", p.MaxBytes)
+		if len(p.Results) == 0 {
+			p.Oversized = result
+		}
 	default:
 		p.Results, p.bytes = append(p.Results, result), p.bytes+size
 	}

@@ -274,6 +274,10 @@ func (r assistantRig) mcpReads() {
 	r.says(r.call(s, "find", `"filter":"odd"`), "Error 100")
 	r.says(r.call(s, "find", `"filter":{"$bad":1}`), "Error 110")
 	r.says(r.call(r.mcp("--max-bytes", "300"), "find", ""), "Results: 1", "TRUNCATED at the limit of 300 bytes")
+	small := r.mcp("--max-bytes", "120")
+	r.says(r.call(small, "find", ""), "Results: 1", "SHORTENED", `{"_id":`)
+	const oneLargeResult = `"pipeline":[{"$group":{"_id":1,"all":{"$push":"$status"}}}]`
+	r.says(r.call(small, "aggregate", oneLargeResult), "Results: 1", "SHORTENED", `["shipped",`)
 }
 
 func (r assistantRig) mcpUnderPolicy() {

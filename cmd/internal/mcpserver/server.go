@@ -142,6 +142,11 @@ func addAll[T any](page *assist.Page, values ...T) error {
 }
 
 func success(page *assist.Page) *mcp.CallToolResult {
+	if page.Oversized != nil {
+		summary := fmt.Sprintf("Results: 1, SHORTENED to the limit of %d bytes: %s marks each omission. More results may exist. "+
+			"Project fewer fields, or skip this result.", page.MaxBytes, ellipsis)
+		return &mcp.CallToolResult{Content: untrusted(summary, string(shorten(page.Oversized, page.MaxBytes))+"\n")}
+	}
 	summary := fmt.Sprintf("Results: %d, one JSON value per line.", len(page.Results))
 	if page.Truncated != "" {
 		summary += " TRUNCATED at " + page.Truncated + ": more results exist."
