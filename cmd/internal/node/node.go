@@ -30,6 +30,7 @@ import (
 	"github.com/impossibledb/idb/router/feature"
 	"github.com/impossibledb/idb/router/feature/cdc"
 	"github.com/impossibledb/idb/router/feature/plugins"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm"
 	"github.com/impossibledb/idb/router/protocol/httpapi"
 	"github.com/impossibledb/idb/router/protocol/mongo"
 	"github.com/impossibledb/idb/router/protocol/native"
@@ -181,6 +182,9 @@ func Start(ctx context.Context, cfg Config, log hclog.Logger) (_ *Node, err erro
 	}
 	if dir.open != nil {
 		n.log.Warn("the data directory is readable by other users, and its mode could not be changed (run chmod -R go= as its owner)", "error", dir.open)
+	}
+	if err := wasm.CompilerError(); err != nil {
+		n.log.Warn("plugins run in an interpreter, which is slower and allows fewer nested calls", "reason", err)
 	}
 
 	if err := dir.unlock(ctx, cfg.MasterKey); err != nil {

@@ -36,7 +36,7 @@ type Runtime struct {
 var engine = sync.OnceValues(func() (wazero.Runtime, error) {
 	ctx := context.Background()
 	features := api.CoreFeaturesV2 &^ (api.CoreFeatureSIMD | api.CoreFeatureMultiValue)
-	r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().WithCoreFeatures(features).WithDebugInfoEnabled(false))
+	r := wazero.NewRuntimeWithConfig(ctx, runtimeConfig().WithCoreFeatures(features).WithDebugInfoEnabled(false))
 	return r, defineHostModules(ctx, r)
 })
 

@@ -1,0 +1,5 @@
+//go:build !unix
+
+package wasm
+
+func probeExecutableMemory() error { return nil }
