@@ -6,11 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 )
+
+// installTimeout is as long as a node works on an installation. Compiling a large module takes much longer than the
+// client's default for a request.
+const installTimeout = 5 * time.Minute
 
 // Plugin is the release of a plugin that was current at the time of a backup.
 type Plugin struct {
@@ -49,9 +54,14 @@ func (r *restoring) plugins(ctx context.Context, all []*Copy) error {
 			from = c
 		}
 	}
-	if len(r.Collections) > 0 || len(from.Plugins) == 0 {
-		return nil
+	var err error
+	if len(r.Collections) == 0 && len(from.Plugins) > 0 {
+		err = r.installAll(ctx, all, from)
 	}
+	return errors.Join(err, r.checkHooks(ctx, from.Plugins))
+}
+
+func (r *restoring) installAll(ctx context.Context, all []*Copy, from *Copy) error {
 	chunks := map[string][]byte{}
 	err := (&restorePlan{at: from.Time}).eachStored(ctx, r.store, all, r.RestoreOptions, api.PluginRecords, func(record *Record) error {
 		data, _ := doc.Field(record.Body, "data")
@@ -82,7 +92,7 @@ func (r *restoring) plugin(ctx context.Context, p *Plugin, chunks map[string][]b
 		return fmt.Errorf("its module is incomplete: %w", ErrDamaged)
 	}
 	secret := slices.IndexFunc(p.Settings, func(v api.PluginValue) bool { return v.Secret })
-	_, err := r.to.PluginRequest(ctx, api.PluginsRequest{Action: api.PluginsInstall, Spec: spec, Disabled: p.Disabled || secret >= 0})
+	err := r.install(ctx, api.PluginsRequest{Action: api.PluginsInstall, Spec: spec, Disabled: p.Disabled || secret >= 0})
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == api.CodePluginExists {
 		r.Say("not restored: plugin %s, because the cluster has another release of it", name)
 		return nil
@@ -91,4 +101,59 @@ func (r *restoring) plugin(ctx context.Context, p *Plugin, chunks map[string][]b
 		r.Say("not restored: the secret settings of plugin %s, which is disabled (idb plugin upgrade %[1]s --set %s=VALUE, then idb plugin enable %[1]s)", name, p.Settings[secret].Name)
 	}
 	return err
+}
+
+// install repeats an installation whose outcome is unknown. It succeeds if an equal plugin is installed.
+func (r *restoring) install(ctx context.Context, req api.PluginsRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, installTimeout)
+	defer cancel()
+	for began := time.Now(); ; {
+		_, err := r.to.PluginRequest(ctx, req)
+		if err == nil || !unanswered(ctx, err, began) {
+			return err
+		}
+	}
+}
+
+// checkHooks records the restored collections that had a write hook, and now accept writes without it.
+func (r *restoring) checkHooks(ctx context.Context, plugins []Plugin) error {
+	var have *api.PluginsReply
+	for i := range plugins {
+		p := &plugins[i]
+		for _, collection := range hookedBy(&p.PluginRelease, p.Disabled) {
+			if len(r.Collections) > 0 && !slices.Contains(r.Collections, collection) {
+				continue
+			}
+			if r.Into != "" && r.Into != collection {
+				r.Say("%s: the write hook of plugin %s applies only to %s", r.Into, p.Manifest.Name, collection)
+				continue
+			}
+			if have == nil {
+				var err error
+				have, err = r.to.PluginRequest(ctx, api.PluginsRequest{Action: api.PluginsList})
+				if err != nil {
+					return fmt.Errorf("cannot check the write hook of %s: %w", collection, err)
+				}
+			}
+			active := slices.ContainsFunc(have.Plugins, func(x api.PluginInfo) bool {
+				return x.Name == p.Manifest.Name && slices.Contains(hookedBy(&x.Current, x.Disabled), collection)
+			})
+			if !active {
+				r.out.MissingHooks = append(r.out.MissingHooks, fmt.Sprintf("%s (plugin %s)", collection, p.Manifest.Name))
+			}
+		}
+	}
+	return nil
+}
+
+// hookedBy returns the collections whose writes a plugin checks.
+func hookedBy(r *api.PluginRelease, disabled bool) (collections []string) {
+	if disabled {
+		return nil
+	}
+	for _, h := range r.Manifest.Hooks {
+		collections = append(collections, r.Manifest.Expand(h.Collection, r.Settings)...)
+	}
+	slices.Sort(collections)
+	return slices.Compact(collections)
 }

@@ -72,6 +72,8 @@ type Restored struct {
 	Incomplete []string
 	// FailedIndexes are the indexes that a restored document does not fit.
 	FailedIndexes []string
+	// MissingHooks are the collections that accept writes without a write hook that they had, each with the plugin.
+	MissingHooks []string
 }
 
 // MomentError rejects a time or a collection that the backups do not cover.

@@ -280,6 +280,9 @@ func (a *app) backupRestore(c *cli.Context) error {
 		o.Say = bar.Line
 		done, err := backup.Restore(ctx, store, backup.Cluster{DB: db}, o)
 		bar.Close()
+		if done != nil && len(done.MissingHooks) > 0 {
+			a.say("these collections accept writes without their write hooks: %s", strings.Join(done.MissingHooks, ", "))
+		}
 		if err != nil {
 			if done != nil && done.Documents > 0 {
 				return exit.With(exit.Incomplete, fmt.Errorf("%w (partly restored; resume with the same command and --again --at %s)", err, done.At.Time().Format(time.RFC3339Nano)))
@@ -293,6 +296,9 @@ func (a *app) backupRestore(c *cli.Context) error {
 		if len(done.FailedIndexes) > 0 {
 			return exit.With(exit.Incomplete, fmt.Errorf("these indexes were not restored: %s "+
 				"(change the named documents, then create the indexes again)", strings.Join(done.FailedIndexes, ", ")))
+		}
+		if len(done.MissingHooks) > 0 {
+			return exit.With(exit.Incomplete, errors.New("write hooks are missing (install or enable their plugins before clients write)"))
 		}
 		return nil
 	})

@@ -24,6 +24,8 @@ const (
 	operationTime = time.Minute
 	// importTime bounds an import: an array of documents comes whole, and may have maxAsk bytes.
 	importTime = 5 * time.Minute
+	// installTime bounds the download and the compilation of a plugin.
+	installTime = 5 * time.Minute
 )
 
 // operation does one thing for a page, through a client with the user's rights.
@@ -144,6 +146,8 @@ func (d *Dashboard) operate(w http.ResponseWriter, r *http.Request) {
 	switch name {
 	case "import":
 		limit = importTime
+	case "installPlugin":
+		limit = installTime
 	case "ask":
 		do, limit = with(d.askModel), assist.DefaultTimeout
 	}
