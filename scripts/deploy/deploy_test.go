@@ -194,14 +194,7 @@ func TestChartInitAndBackups(t *testing.T) {
 			}
 		}
 	}
-	node, mounted := set.Spec.Template.Spec.Containers[0], map[string]corev1.Volume{}
-	for _, m := range node.VolumeMounts {
-		for _, v := range set.Spec.Template.Spec.Volumes {
-			if v.Name == m.Name {
-				mounted[m.MountPath] = v
-			}
-		}
-	}
+	node, mounted := set.Spec.Template.Spec.Containers[0], mountedVolumes(&set)
 	if len(node.EnvFrom) != 1 || node.EnvFrom[0].SecretRef.Name != "s3" {
 		t.Errorf("the credentials are not in the environment: %+v", node.EnvFrom)
 	}
@@ -278,4 +271,78 @@ func TestSystemd(t *testing.T) {
 	if err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
+}
+
+// Plugins are compiled to machine code, which needs memory that becomes executable.
+func TestSystemdAllowsCompiledPlugins(t *testing.T) {
+	unit, err := os.ReadFile("idb.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if bytes.Contains(unit, []byte("\nMemoryDenyWriteExecute=")) {
+		t.Error("MemoryDenyWriteExecute puts plugins on the interpreter")
+	}
+}
+
+// Every port of a node is in the services, and every file that a setting names can be mounted.
+func TestChartPortsAndSecrets(t *testing.T) {
+	helm, err := exec.LookPath("helm")
+	if err != nil {
+		t.Skip("needs helm (make test-all PARTS=deploy)")
+	}
+	values := "mongo=true,settings.mongo-replica-set=rs,encryption.keySecret=master,ask.keySecret=model,envSecrets={kms}," +
+		"backup.credentialsSecret=s3,extraVolumes[0].name=ca,extraVolumes[0].configMap.name=corp," +
+		"extraVolumeMounts[0].name=ca,extraVolumeMounts[0].mountPath=/ca"
+	out, err := exec.Command(helm, "template", "idb", "helm", "--set", values).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	var set appsv1.StatefulSet
+	ports := map[string][]int32{}
+	for part := range bytes.SplitSeq(out, []byte("\n---\n")) {
+		var service corev1.Service
+		switch {
+		case bytes.Contains(part, []byte("kind: StatefulSet")):
+			err = strict.UnmarshalStrict(part, &set)
+		case bytes.Contains(part, []byte("kind: Service")):
+			err = strict.UnmarshalStrict(part, &service)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range service.Spec.Ports {
+			ports[service.Name] = append(ports[service.Name], p.Port)
+		}
+	}
+	if !slices.Equal(ports["idb"], []int32{7400, 7401, 7402, 27017}) || !slices.Equal(ports["idb-client"], []int32{7400, 7402, 27017}) {
+		t.Errorf("the services have the ports %v", ports)
+	}
+	node, mounted := set.Spec.Template.Spec.Containers[0], mountedVolumes(&set)
+	for secret, flag := range map[string]string{
+		"master": "--encryption-key-file=/encryption-key/master.key", "model": "--ask-key-file=/ask-key/ask.key",
+	} {
+		_, file, _ := strings.Cut(flag, "=")
+		if source := mounted[filepath.Dir(file)].Secret; source == nil || source.SecretName != secret || !slices.Contains(node.Args, flag) {
+			t.Errorf("the secret %s is not used: %+v, %q", secret, source, node.Args)
+		}
+	}
+	if !slices.Contains(node.Args, "--advertise-mongo-addr=$(POD).idb.$(NAMESPACE).svc:27017") {
+		t.Errorf("a member of a replica set advertises no address: %q", node.Args)
+	}
+	if mounted["/ca"].ConfigMap == nil || len(node.EnvFrom) != 2 || node.EnvFrom[1].SecretRef.Name != "kms" {
+		t.Errorf("mounted are %+v, and the environment is %+v", mounted, node.EnvFrom)
+	}
+}
+
+// mountedVolumes returns the volumes of a node by their paths.
+func mountedVolumes(set *appsv1.StatefulSet) map[string]corev1.Volume {
+	mounted := map[string]corev1.Volume{}
+	for _, m := range set.Spec.Template.Spec.Containers[0].VolumeMounts {
+		for _, v := range set.Spec.Template.Spec.Volumes {
+			if v.Name == m.Name {
+				mounted[m.MountPath] = v
+			}
+		}
+	}
+	return mounted
 }

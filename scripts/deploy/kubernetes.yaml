@@ -4,7 +4,7 @@
 #   kubectl exec idb-0 -- idb cluster init --nodes idb-0.idb:7400,idb-1.idb:7400,idb-2.idb:7400
 #
 # Until the second command the pods run and are not ready. It may be repeated.
-# Clients in the cluster connect to idb-client:7400.
+# Clients in the cluster connect to idb-client:7400, or to idb-client:7402 with HTTP.
 
 # The names of the pods. Nodes find each other before they are ready, and have to.
 apiVersion: v1
@@ -31,6 +31,7 @@ spec:
   selector: {app: idb}
   ports:
     - {name: client, port: 7400}
+    - {name: http, port: 7402}
 ---
 # Drains and upgrades of machines stop one node at a time.
 apiVersion: policy/v1

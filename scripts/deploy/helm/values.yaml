@@ -28,6 +28,21 @@ backup:
   # The name of a ReadWriteMany claim that is mounted at /backup, for a destination in a folder.
   volumeClaim: ""
 
+encryption:
+  # The name of a secret with master.key, which encrypts the data of every node (docs/encryption.md).
+  keySecret: ""
+
+ask:
+  # The name of a secret with ask.key, the API key for the setting ask-url.
+  keySecret: ""
+
+# The names of further secrets whose keys become environment variables of every node.
+envSecrets: []
+# Further volumes of every node, such as the program of encryption-key-command, or the CA certificate of an
+# identity provider. The entries are those of a pod's volumes and of a container's volumeMounts.
+extraVolumes: []
+extraVolumeMounts: []
+
 # The node fits its caches and Go's memory into the limit.
 resources:
   requests: {cpu: "1", memory: 2Gi}

@@ -1,6 +1,9 @@
 {{- $name := .Release.Name }}
 {{- $labels := dict "app" $name }}
 {{- $backup := .Values.backup | default dict }}
+{{- $encryption := .Values.encryption | default dict }}
+{{- $ask := .Values.ask | default dict }}
+{{- $settings := .Values.settings | default dict }}
 {{- if lt (int .Values.nodes) 1 }}{{ fail "nodes: want 1 or more" }}{{ end }}
 # The names of the pods. Nodes find each other before they are ready, and have to.
 apiVersion: v1
@@ -16,6 +19,9 @@ spec:
     - {name: client, port: 7400}
     - {name: peer, port: 7401}
     - {name: http, port: 7402}
+    {{- if .Values.mongo }}
+    - {name: mongo, port: 27017}
+    {{- end }}
 ---
 # Where clients connect first: any node that is ready.
 apiVersion: v1
@@ -27,6 +33,7 @@ spec:
   selector: {{ toJson $labels }}
   ports:
     - {name: client, port: 7400}
+    - {name: http, port: 7402}
     {{- if .Values.mongo }}
     - {name: mongo, port: 27017}
     {{- end }}
@@ -102,6 +109,9 @@ spec:
             - --advertise-http-addr=$(POD).{{ $name }}.$(NAMESPACE).svc:7402
             {{- if .Values.mongo }}
             - --mongo-addr=:27017
+            {{- if and (get $settings "mongo-replica-set") (not (get $settings "advertise-mongo-addr")) }}
+            - --advertise-mongo-addr=$(POD).{{ $name }}.$(NAMESPACE).svc:27017
+            {{- end }}
             {{- end }}
             {{- if .Values.tls }}
             - --tls-ca=/tls/ca.pem
@@ -111,7 +121,13 @@ spec:
             {{- if $backup.keySecret }}
             - --backup-key-file=/backup-key/backup.key
             {{- end }}
-            {{- range $key, $value := .Values.settings }}
+            {{- if $encryption.keySecret }}
+            - --encryption-key-file=/encryption-key/master.key
+            {{- end }}
+            {{- if $ask.keySecret }}
+            - --ask-key-file=/ask-key/ask.key
+            {{- end }}
+            {{- range $key, $value := $settings }}
             - {{ printf "--%s=%s" $key (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
             {{- end }}
           env:
@@ -119,9 +135,11 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-          {{- with $backup.credentialsSecret }}
+          {{- with concat (list $backup.credentialsSecret) (.Values.envSecrets | default list) | compact }}
           envFrom:
+            {{- range . }}
             - secretRef: {name: {{ . | quote }}}
+            {{- end }}
           {{- end }}
           ports:
             - {name: client, containerPort: 7400}
@@ -150,6 +168,15 @@ spec:
             {{- if $backup.keySecret }}
             - {name: backup-key, mountPath: /backup-key, readOnly: true}
             {{- end }}
+            {{- if $encryption.keySecret }}
+            - {name: encryption-key, mountPath: /encryption-key, readOnly: true}
+            {{- end }}
+            {{- if $ask.keySecret }}
+            - {name: ask-key, mountPath: /ask-key, readOnly: true}
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
             {{- if $backup.volumeClaim }}
             - {name: backup, mountPath: /backup}
             {{- end }}
@@ -161,6 +188,17 @@ spec:
       {{- with $backup.keySecret }}
         - name: backup-key
           secret: {secretName: {{ . | quote }}, defaultMode: 0440}
+      {{- end }}
+      {{- with $encryption.keySecret }}
+        - name: encryption-key
+          secret: {secretName: {{ . | quote }}, defaultMode: 0440}
+      {{- end }}
+      {{- with $ask.keySecret }}
+        - name: ask-key
+          secret: {secretName: {{ . | quote }}, defaultMode: 0440}
+      {{- end }}
+      {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
       {{- end }}
       {{- with $backup.volumeClaim }}
         - name: backup
