@@ -128,3 +128,37 @@ func TestSinkCommandsKeepSecrets(t *testing.T) {
 	r.run("sink drop hook")
 	r.exits(exit.NotFound, "sink pause hook")
 }
+
+func TestSinkOptions(t *testing.T) {
+	t.Parallel()
+	r := newRestoreRig(t)
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if body, _ := io.ReadAll(req.Body); strings.Contains(string(body), "poison") {
+			w.WriteHeader(http.StatusForbidden)
+		}
+	}))
+	defer receiver.Close()
+	r.run(`put orders a {"n":1}`)
+
+	// These sinks get no event, so they never connect.
+	r.run(`put quiet a {"n":1}`)
+	topic := "kafka://" + receiver.Listener.Addr().String() + "/orders"
+	r.run("sink create new quiet %s --format debezium", topic)
+	r.run("sink create new quiet %s --format debezium", topic)
+	r.run("sink create new quiet %s --format debezium --previous --replace", topic)
+	r.prints(r.run("sink list -o json"), topic+`?key=json"`)
+	r.run("sink drop new")
+	r.run("sink create old quiet %s", topic)
+	r.run("sink create old quiet %s --format debezium --replace", topic)
+	r.run("sink create old quiet %s --format debezium", topic)
+	r.prints(r.run("sink list -o json"), topic+`"`)
+	r.run("sink drop old")
+
+	r.exits(exit.Usage, "sink create hook orders %s --retry-for 1s", topic)
+	r.run("sink create hook orders %s --retry-for 50ms", receiver.URL)
+	r.run(`put orders a {"poison":true}`)
+	r.run(`put orders a {"n":2}`)
+	routertest.Until(t, "both events", func() bool { return strings.Contains(r.run("sink list -o json"), `"delivered":2`) })
+	r.prints(r.run("sink list -o json"), `"deadLetters":1`)
+	r.prints(r.run("sink dead-letters hook"), `"poison":true`, "403")
+}

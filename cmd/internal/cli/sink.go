@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
+	destination "github.com/impossibledb/idb/cmd/internal/sink"
 )
 
 func (a *app) sinkCommand() *cli.Command {
@@ -52,6 +53,9 @@ Examples:
 					&cli.StringFlag{Name: "format", Usage: "`FORMAT`: cloudevents, debezium, jsonl or parquet", DefaultText: "by destination"},
 					&cli.StringFlag{Name: "secret-file", Usage: "`FILE` with the signing secret or SASL password; - is standard input"},
 					&cli.StringSliceFlag{Name: "header", Usage: "`HEADER` for a webhook: 'Name: value', or @FILE (repeatable)"},
+					&cli.DurationFlag{
+						Name: "retry-for", Usage: "`DURATION` after which a webhook's failing event is a dead letter", DefaultText: "never",
+					},
 					&cli.BoolFlag{Name: "kafka-tls", Usage: "connect to Kafka with TLS"},
 					&cli.StringFlag{Name: "ca-file", Usage: "`FILE` with the CA certificates of the webhook or of Kafka"},
 					&cli.StringFlag{Name: "sasl", Usage: "`MECHANISM` for Kafka: plain, scram-sha-256 or scram-sha-512"},
@@ -105,6 +109,13 @@ func (a *app) sinkCreate(c *cli.Context) (err error) {
 		Destination: c.Args().Get(2), Format: c.String("format"), Snapshot: c.Bool("snapshot"), Headers: c.StringSlice("header"),
 		TLS: c.Bool("kafka-tls"), SASL: c.String("sasl"), User: c.String("sasl-user"),
 		FlushSeconds: uint32(flush / time.Second), AllowLinkLocal: c.Bool("allow-link-local"),
+	}
+	if c.IsSet("retry-for") {
+		if !strings.HasPrefix(sink.Destination, "http") || c.Duration("retry-for") <= 0 {
+			return exit.Usagef("%s: --retry-for needs a webhook, and a duration above 0", c.Command.HelpName)
+		}
+		address, _, _ := strings.Cut(sink.Destination, "#")
+		sink.Destination = address + "#" + destination.RetryForOption + c.Duration("retry-for").String()
 	}
 	for i, header := range sink.Headers {
 		if file, found := strings.CutPrefix(header, "@"); found {

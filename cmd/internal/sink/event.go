@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"bytes"
 	"encoding/json"
 	"strconv"
 	"time"
@@ -56,6 +57,15 @@ func beforeJSON(e *cdc.SinkEvent) json.RawMessage {
 	return documentJSON(&e.Was)
 }
 
+// marshal is json.Marshal without the escapes for HTML, which take six bytes for each <, > and &.
+func marshal(v any) ([]byte, error) {
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(v)
+	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), err
+}
+
 // cloudEvent returns an event in the JSON format of CloudEvents 1.0.
 func cloudEvent(c *cdc.SinkConfig, e *cdc.SinkEvent) ([]byte, error) {
 	type data struct {
@@ -64,7 +74,7 @@ func cloudEvent(c *cdc.SinkConfig, e *cdc.SinkEvent) ([]byte, error) {
 		Before     json.RawMessage `json:"before,omitempty"`
 		Cut        bool            `json:"cut,omitempty"`
 	}
-	return json.Marshal(struct {
+	return marshal(struct {
 		SpecVersion string    `json:"specversion"`
 		ID          string    `json:"id"`
 		Source      string    `json:"source"`
@@ -98,7 +108,16 @@ func debeziumEvent(c *cdc.SinkConfig, e *cdc.SinkEvent) ([]byte, error) {
 	if e.Cut {
 		envelope["cut"] = true
 	}
-	return json.Marshal(envelope)
+	return marshal(envelope)
+}
+
+// debeziumKey returns a key as Debezium's MongoDB connector writes it: its field id has the ID's JSON as a string.
+func debeziumKey(id string) ([]byte, error) {
+	value, err := doc.IDValue(id)
+	if err != nil {
+		return nil, err
+	}
+	return marshal(map[string]string{"id": string(doc.Form2.AppendJSON(nil, value))})
 }
 
 // parquetRow returns the fields of a CloudEvent that vary, as a document whose values keep their types.

@@ -26,3 +26,14 @@ func TestEveryFormatMarksAMissingPreviousVersion(t *testing.T) {
 		}
 	}
 }
+
+func TestEventsDoNotEscapeHTML(t *testing.T) {
+	c := config(api.SinkSpec{})
+	e := change(t, "<a>", 1, `{"html":"<p>&</p>"}`)
+	for _, encode := range []func(*cdc.SinkConfig, *cdc.SinkEvent) ([]byte, error){cloudEvent, debeziumEvent} {
+		text, err := encode(&c, e)
+		if err != nil || !strings.Contains(string(text), `"<p>&</p>"`) || strings.ContainsAny(string(text), "\\\n") {
+			t.Errorf("%s, %v", text, err)
+		}
+	}
+}

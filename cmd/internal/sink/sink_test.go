@@ -15,6 +15,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -130,6 +131,8 @@ func TestInvalidDefinitions(t *testing.T) {
 		"fe80::1 is a link":         {Destination: "kafka://[fe80::1]:9092/topic"},
 		"TOPIC, without":            {Destination: "kafka://hush@host:9092/topic"},
 		"a Kafka destination":       {Destination: "kafka://host:9092/topic?password=hush"},
+		"key=json or":               {Destination: "kafka://host:9092/topic?key=hush"},
+		"retry-for":                 {Destination: "https://host#retry-for=hush", Secret: signingSecret},
 		"SASL needs":                {Destination: "kafka://host:9092/topic", Secret: "hush"},
 		"flush option":              {Destination: "kafka://host:9092/topic", FlushSeconds: 1},
 		"FOLDER, without":           {Destination: "s3://id:hush/x@bucket/folder"},
@@ -143,7 +146,10 @@ func TestInvalidDefinitions(t *testing.T) {
 }
 
 func FuzzDestination(f *testing.F) {
-	for _, seed := range []string{"https://a:b@host:1/c?d", "kafka://a:1,b:2/topic", "s3://bucket/folder", "/folder"} {
+	for _, seed := range []string{
+		"https://a:b@host:1/c?d", "https://host#retry-for=1m", "kafka://a:1,b:2/topic", "kafka://a:1/t?key=json",
+		"s3://bucket/folder", "/folder",
+	} {
 		f.Add(seed, true)
 		f.Add(seed, false)
 	}
@@ -223,6 +229,49 @@ func TestWebhook(t *testing.T) {
 			t.Errorf("the event is %s", bodies[0])
 		}
 		mu.Unlock()
+	}
+}
+
+func TestWebhookRetriesAnEventForALimitedTime(t *testing.T) {
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.Header.Get("Webhook-Id") {
+		case "a-1":
+			w.WriteHeader(http.StatusInternalServerError)
+		case "a-2":
+			panic(http.ErrAbortHandler)
+		}
+	}))
+	defer receiver.Close()
+	// attempt returns the outcomes of three changes of a document after some attempts.
+	attempt := func(d cdc.Destination) (outcomes []string) {
+		events := []*cdc.SinkEvent{change(t, "a", 1, `{}`), change(t, "a", 2, `{}`), change(t, "a", 3, `{}`)}
+		for range 4 {
+			left := slices.DeleteFunc(slices.Clone(events), func(e *cdc.SinkEvent) bool { return e.Delivered || e.Rejected != "" })
+			_ = d.Deliver(t.Context(), left) // the events have the outcome
+		}
+		for _, e := range events {
+			outcomes = append(outcomes, fmt.Sprint(e.Delivered, " ", e.Rejected))
+		}
+		return outcomes
+	}
+	waiting := []string{"false ", "false ", "false "}
+	for _, fragment := range []string{"", "#other", "#retry-for=1h"} {
+		d := mustOpen(t, api.SinkSpec{Destination: receiver.URL + fragment, Secret: signingSecret}, "")
+		if got := attempt(d); !slices.Equal(got, waiting) {
+			t.Errorf("%q: %q", fragment, got)
+		}
+	}
+	spec := api.SinkSpec{Destination: receiver.URL + "#retry-for=1ns", Secret: signingSecret}
+	got := attempt(mustOpen(t, spec, ""))
+	if !strings.Contains(got[0], "500") || !strings.Contains(got[1], "closed the connection") || got[2] != "true " {
+		t.Errorf("with a limit: %q", got)
+	}
+	unreachable, err := open(config(spec), nil, noDial)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := attempt(unreachable); !slices.Equal(got, waiting) {
+		t.Errorf("without a connection: %q", got)
 	}
 }
 

@@ -12,9 +12,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +33,8 @@ const (
 	webhookRequests = 16
 	// maxRetryAfter bounds the pause that a receiver can ask for.
 	maxRetryAfter = 5 * time.Minute
+	// RetryForOption, as the fragment of a webhook's URL, precedes how long an event is retried. No request has a fragment.
+	RetryForOption = "retry-for="
 )
 
 // webhook posts each event as a CloudEvent, signed as Standard Webhooks specifies.
@@ -42,6 +46,9 @@ type webhook struct {
 	// transport is used without a client or a proxy, so it follows no redirect and checks the real address.
 	transport *http.Transport
 	notBefore atomic.Int64 // Unix milliseconds, from Retry-After
+
+	retryFor     time.Duration // 0: without end
+	failingSince sync.Map      // an event's ID to the time.Time of its first failure; at most one event of each queue
 }
 
 func openWebhook(c cdc.SinkConfig, dial dialFunc) (*webhook, error) {
@@ -54,6 +61,13 @@ func openWebhook(c cdc.SinkConfig, dial dialFunc) (*webhook, error) {
 	}
 	if c.CA != "" && target.Scheme != "https" {
 		return nil, errors.New("the CA option needs an https URL")
+	}
+	var retryFor time.Duration
+	if text, found := strings.CutPrefix(target.Fragment, RetryForOption); found {
+		retryFor, err = time.ParseDuration(text)
+		if err != nil || retryFor <= 0 {
+			return nil, errors.New("retry-for must be a duration above 0, such as 10m")
+		}
 	}
 	encoded, prefixed := strings.CutPrefix(c.Secret, "whsec_")
 	key, err := base64.StdEncoding.DecodeString(encoded)
@@ -74,7 +88,8 @@ func openWebhook(c cdc.SinkConfig, dial dialFunc) (*webhook, error) {
 	header.Set("Content-Type", cloudEventsType)
 	secure, err := tlsConfig(c.CA)
 	transport := &http.Transport{DialContext: dial, TLSClientConfig: secure, MaxIdleConnsPerHost: webhookRequests, IdleConnTimeout: time.Minute}
-	return &webhook{config: c, url: target, key: key, header: header, transport: transport}, errors.Join(err, checkHost(&c, target.Hostname()))
+	w := &webhook{config: c, url: target, key: key, header: header, transport: transport, retryFor: retryFor}
+	return w, errors.Join(err, checkHost(&c, target.Hostname()))
 }
 
 // Describe omits the user, path and query of the URL, any of which may be a secret.
@@ -97,7 +112,7 @@ func (w *webhook) Deliver(ctx context.Context, events []*cdc.SinkEvent) error {
 	for _, queue := range queues {
 		all.Go(func() error {
 			for _, e := range queue {
-				if err := w.post(ctx, e); err != nil {
+				if err := w.attempt(ctx, e); err != nil {
 					return err
 				}
 			}
@@ -105,6 +120,25 @@ func (w *webhook) Deliver(ctx context.Context, events []*cdc.SinkEvent) error {
 		})
 	}
 	return all.Wait()
+}
+
+// attempt posts an event, and rejects it if the receiver has failed it for retryFor. A receiver that accepts no
+// connection has not seen the event, so that starts the time again.
+func (w *webhook) attempt(ctx context.Context, e *cdc.SinkEvent) error {
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	err := w.post(httptrace.WithClientTrace(ctx, trace), e)
+	if err == nil || !connected.Load() || ctx.Err() != nil {
+		w.failingSince.Delete(e.ID)
+		return err
+	}
+	since, repeated := w.failingSince.LoadOrStore(e.ID, time.Now())
+	if !repeated || w.retryFor == 0 || time.Since(since.(time.Time)) < w.retryFor {
+		return fmt.Errorf("%w (event %s)", err, e.ID)
+	}
+	w.failingSince.Delete(e.ID)
+	e.Rejected = fmt.Sprintf("%v, after retries for %v", err, w.retryFor)
+	return nil
 }
 
 // post sends one event. Only a status that blames the event itself rejects it; all else may be an outage.

@@ -54,6 +54,13 @@ type Destination interface {
 	Close()
 }
 
+// Pinner is a Destination with a default that must not change during the life of a sink.
+type Pinner interface {
+	// Pin returns the destination to store, with that default spelled out. previous is the sink's stored
+	// definition, or nil for a new sink.
+	Pin(previous *api.SinkSpec) string
+}
+
 // DestinationInfo describes a Destination.
 type DestinationInfo struct {
 	Address, Format string
@@ -82,8 +89,8 @@ func openDestination(r *engine.Engine, entry *placement.Consumer, spec *api.Cons
 	return d, nil
 }
 
-// checkSink validates a sink, and describes it in its entry. A destination receives documents and makes
-// the nodes connect to any address, so it needs the permission that can grant all others.
+// checkSink validates a sink, pins its defaults, and describes it in its entry. A destination receives documents and
+// makes the nodes connect to any address, so it needs the permission that can grant all others.
 func checkSink(s *engine.Session, entry *placement.Consumer, spec *api.ConsumerSpec) error {
 	if err := cmp.Or(s.Require(api.RightUsers, ""), s.Require(api.RightOperate, ""), s.Require(api.RightRead, spec.Collection)); err != nil {
 		return err
@@ -96,6 +103,16 @@ func checkSink(s *engine.Session, entry *placement.Consumer, spec *api.ConsumerS
 		return err
 	}
 	defer d.Close()
+	if p, ok := d.(Pinner); ok {
+		var previous api.ConsumerSpec
+		if stored := s.Engine().Opts.Placement.View().Consumer(entry.Name); stored != nil {
+			if err := api.Decode(stored.Spec, &previous); err != nil {
+				return err
+			}
+		}
+		spec.Sink.Destination = p.Pin(previous.Sink)
+		entry.Spec = api.Append(nil, spec)
+	}
 	info := d.Describe()
 	if keep := time.Duration(cmp.Or(spec.KeepSeconds, defaultKeep)) * time.Second; keep < 4*info.Collect { // collecting does not renew the lease
 		return api.Refuse(api.CodeBadRequest, "sink %s: it must retain changes for at least four flush intervals", entry.Name)
