@@ -16,6 +16,7 @@ import (
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/go-jose/go-jose/v4"
+	"golang.org/x/time/rate"
 
 	"github.com/impossibledb/idb/client/api"
 )
@@ -23,8 +24,11 @@ import (
 const (
 	providerTimeout = 5 * time.Second // for a response of a provider
 	maxProviderBody = 1 << 20         // bytes of such a response
-	// maxKeyAge is how long a provider's keys are cached, unless its max-age is shorter.
-	maxKeyAge = 5 * time.Minute
+	// A provider's keys are cached for its max-age, within these bounds.
+	minKeyAge, maxKeyAge = time.Second, 5 * time.Minute
+	// Any client can send a token with an unknown key. Such tokens cause earlyRefreshes refreshes of fresh keys at
+	// once, and then one in each earlyRefreshEvery, which is the longest that they can delay a real rotation.
+	earlyRefreshes, earlyRefreshEvery = 3, 10 * time.Second
 	// maxStaleKeyAge is how long cached keys stay valid while the provider is unreachable, and
 	// refreshRetry the longest pause between two attempts meanwhile.
 	maxStaleKeyAge = time.Hour
@@ -38,7 +42,8 @@ var signingAlgorithms = []string{oidc.RS256, oidc.RS384, oidc.RS512, oidc.ES256,
 type keyCache struct {
 	issuer string
 
-	refreshing sync.Mutex // held during a refresh, so that concurrent logins share it
+	refreshing sync.Mutex    // held during a refresh, so that concurrent logins share it
+	early      *rate.Limiter // of the refreshes for unknown keys; guarded by refreshing
 	state      atomic.Pointer[keySet]
 }
 
@@ -71,21 +76,25 @@ func (c *keyCache) verify(ctx context.Context, token string, providers *api.Prov
 		return nil, nil
 	}
 	now := time.Now()
-	if s := c.state.Load(); s != nil && s.providers == providers && s.fresh(now) {
+	if s := c.state.Load(); s.fresh(now, providers) {
 		if key := s.signerOf(signed); key != nil {
 			return key, nil
 		}
 	}
-	s := c.refresh(ctx, now, providers) // the keys have expired, or the token has a new one
+	s := c.refresh(ctx, now, providers, signed) // the keys have expired, or the token has a new one
 	if key := s.signerOf(signed); key != nil {
 		return key, nil
 	}
 	return nil, s.err
 }
 
-func (s *keySet) fresh(now time.Time) bool {
+// fresh reports whether a set, which may be nil, needs no refresh yet.
+func (s *keySet) fresh(now time.Time, providers *api.Provider) bool {
+	if s == nil || s.providers != providers {
+		return false
+	}
 	if s.err != nil {
-		return now.Sub(s.ended) < min(s.maxAge, refreshRetry)
+		return now.Sub(s.ended) < min(max(s.maxAge, minKeyAge), refreshRetry)
 	}
 	return now.Sub(s.fetched) < s.maxAge
 }
@@ -102,13 +111,18 @@ func (s *keySet) signerOf(signed *jose.JSONWebSignature) *signingKey {
 	return nil
 }
 
-// refresh fetches the keys, unless another login has done so since a time.
-func (c *keyCache) refresh(ctx context.Context, since time.Time, providers *api.Provider) *keySet {
+// refresh fetches the keys for a token, unless another login has done so since a time, or unknown keys have caused
+// too many refreshes.
+func (c *keyCache) refresh(ctx context.Context, since time.Time, providers *api.Provider, token *jose.JSONWebSignature) *keySet {
 	c.refreshing.Lock()
 	defer c.refreshing.Unlock()
 	var old keySet
 	if s := c.state.Load(); s != nil {
 		if s.began.After(since) || s.err != nil && s.ended.After(since) {
+			return s
+		}
+		// A refresh that was in flight at that time may have brought the token's key.
+		if s.fresh(time.Now(), providers) && (!s.ended.Before(since) && s.signerOf(token) != nil || !c.allowEarlyLocked()) {
 			return s
 		}
 		old = *s
@@ -132,6 +146,13 @@ func (c *keyCache) refresh(ctx context.Context, since time.Time, providers *api.
 	}
 	c.state.Store(&next)
 	return &next
+}
+
+func (c *keyCache) allowEarlyLocked() bool {
+	if c.early == nil {
+		c.early = rate.NewLimiter(rate.Every(earlyRefreshEvery), earlyRefreshes)
+	}
+	return c.early.Allow()
 }
 
 var maxAgeDirective = regexp.MustCompile(`(?i)\bmax-age=(\d{1,9})\b`)
@@ -164,7 +185,7 @@ func fetchKeys(ctx context.Context, issuer string) (keys map[string]*signingKey,
 	maxAge = maxKeyAge
 	if m := maxAgeDirective.FindStringSubmatch(header.Get("Cache-Control")); m != nil {
 		seconds, _ := strconv.Atoi(m[1]) // at most nine digits
-		maxAge = min(max(time.Duration(seconds), 1)*time.Second, maxKeyAge)
+		maxAge = min(max(time.Duration(seconds)*time.Second, minKeyAge), maxKeyAge)
 	}
 	return keys, maxAge, nil
 }
