@@ -393,14 +393,14 @@ func TestLeasesKeepHistory(t *testing.T) {
 		}
 	}
 	forget()
-	forget() // what is there now would be there without the lease, as far as it knows
+	forget()
 	for way := range 3 {
 		h.replica = h.interrupted(way - 1)
 		read(1, at, api.CodeOK)
 		read(2, at, api.CodeHistoryExpired)
 	}
 	held := h.Leases()
-	if len(held) != 1 || held[0].Owner != "reader 1" || held[0].Versions != 0 {
+	if len(held) != 1 || held[0].Owner != "reader 1" || held[0].Versions != 5 {
 		t.Fatalf("leases: %+v", held)
 	}
 	if r := h.lease(2, 1, at-1, 0); r.Wire.Error == nil || r.Wire.Error.Code != api.CodeHistoryExpired {
@@ -412,8 +412,8 @@ func TestLeasesKeepHistory(t *testing.T) {
 	h.write(0, 1, api.OpPut, "a", 0)
 	forget()
 	read(1, at, api.CodeOK)
-	if held = h.Leases(); held[0].Versions != 1 || held[0].Bytes == 0 {
-		t.Fatalf("one version is kept for it, it says %+v", held[0])
+	if held = h.Leases(); held[0].Versions != 6 || held[0].Bytes == 0 {
+		t.Fatalf("six versions are kept for it, it says %+v", held[0])
 	}
 	h.end(1, 1, 1, LeaseExpired)
 	forget()

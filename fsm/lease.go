@@ -319,7 +319,8 @@ func (v *view) leasesOn(c placement.CollectionID) (ids []LeaseID) {
 // HeldHistory is a lease with what it keeps.
 type HeldHistory struct {
 	LeaseState
-	// Versions that the group keeps because of the lease, and their bytes, about.
+	// Versions are the collection's old versions while the lease keeps its horizon down, and Bytes their size,
+	// about. They include those within the retention period.
 	// Several leases on one collection may keep the same ones.
 	Versions, Bytes uint64
 }
@@ -342,7 +343,11 @@ func (m *Machine) Leases() []HeldHistory {
 			k.versions, k.size = supersededOf(v.partitions, id.Collection, func(k countKey) counts { return m.counts[k] })
 			by[id.Collection] = k
 		}
-		n := l.keeps(k.versions)
+		// The quota counts from base on, which has every version superseded before the horizon reached the lease.
+		var n uint64
+		if l.base != 0 && l.Ended == LeaseLive {
+			n = k.versions
+		}
 		all = append(all, HeldHistory{LeaseState: l, Versions: n, Bytes: n * k.size})
 	}
 	slices.SortFunc(all, func(a, b HeldHistory) int { return a.ID.compare(b.ID) })
