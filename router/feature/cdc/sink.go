@@ -340,10 +340,12 @@ func (s *sink) send(ctx context.Context, batch []*SinkEvent) error {
 			break
 		}
 		s.report(ctx, err)
+		s.run.Failed("sink " + s.Name)
 		if !router.Pause(ctx, follow.RetryDelay(time.Since(progressed), maxSinkRetry)) {
 			return ctx.Err()
 		}
 	}
+	s.run.Succeeded("sink " + s.Name)
 	return nil
 }
 
