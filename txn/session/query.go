@@ -276,10 +276,9 @@ func (cur *Cursor) dependLocked() error {
 	}
 	tx.narrow = tx.narrow || page.Narrow
 	for _, s := range page.Searches {
-		if err := tx.growLocked(op, 1, len(s.From)+len(s.To)+32); err != nil {
+		if err := tx.addSearchLocked(op, c, s); err != nil {
 			return err
 		}
-		c.searches = append(c.searches, s)
 	}
 	return nil
 }

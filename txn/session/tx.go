@@ -92,6 +92,7 @@ type collection struct {
 	reads    orderedMap[*api.Document] // nil: the document did not exist
 	ranges   []api.TxnRange
 	searches []api.TxnSearch
+	joined   int // how many searches the last join has left; see searches.go
 	writes   orderedMap[*pendingDoc]
 	claims   map[string]string // by unique value, the written document that holds it; see unique.go
 	locked   []string          // an empty ID is the whole collection
