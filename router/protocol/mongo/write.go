@@ -15,7 +15,10 @@ func init() {
 		run: runUpdate,
 	})
 	register("delete", command{
-		writes: true, fields: shapes{"delete": anything, "deletes": array | required, "ordered": boolean, "let": object, "stmtIds": array, "stmtId": whole},
+		writes: true, fields: shapes{
+			"delete": anything, "deletes": array | required, "ordered": boolean, "let": object, "stmtIds": array, "stmtId": whole,
+			"bypassDocumentValidation": flag, // drivers send it with every command of a bulk write
+		},
 		run: runDelete,
 	})
 	register("findAndModify", command{
