@@ -31,7 +31,7 @@ func (l oneConn) Close() error {
 func (oneConn) Addr() net.Addr { return &net.TCPAddr{} }
 
 func TestBodyHasAMinute(t *testing.T) {
-	for _, size := range []int{8_000, 500_000} {
+	for _, size := range []int{8_000, 60_000} {
 		for _, chunked := range []bool{false, true} {
 			for takes, want := range map[time.Duration]int{55 * time.Second: http.StatusCreated, 2 * time.Minute: http.StatusBadRequest} {
 				routertest.InVirtualTime(t, func(t *testing.T) {

@@ -18,11 +18,11 @@ import (
 
 func TestLargeResults(t *testing.T) {
 	s, c := newTestServer(t)
-	ids := make([]string, 50)
+	ids := make([]string, 100)
 	for i := range ids {
 		ids[i] = fmt.Sprint(i)
 	}
-	routertest.Fill(t, c, "large", ids, 100<<10)
+	routertest.Fill(t, c, "large", ids, 50<<10)
 	budget := &s.o.Engine.Memory
 	for path, body := range map[string]string{"find": `{"withIds":true}`, "aggregate": `{"pipeline":[]}`} {
 		budget.Results, budget.LargeResults = memory.NewPool(2*mediumResult), memory.NewPool(largestResult)
