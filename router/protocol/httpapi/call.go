@@ -45,6 +45,7 @@ type call struct {
 	// Bytes of the memory budget.
 	charged             int64 // for the body, of Messages
 	result, largeResult int64 // see hold
+	resultBytes         int64 // the size of the result so far
 }
 
 // observe raises the commit token to a timestamp that the request has written or read at.

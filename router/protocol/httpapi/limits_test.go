@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -16,19 +17,28 @@ import (
 	"github.com/impossibledb/idb/router/routertest"
 )
 
-func TestLargeResults(t *testing.T) {
+const largeDocuments = 100
+
+// withLargeCollection returns a server whose collection "large" has more than mediumResult.
+func withLargeCollection(t *testing.T) *Server {
 	s, c := newTestServer(t)
-	ids := make([]string, 100)
+	ids := make([]string, largeDocuments)
 	for i := range ids {
 		ids[i] = fmt.Sprint(i)
 	}
 	routertest.Fill(t, c, "large", ids, 50<<10)
+	return s
+}
+
+func TestLargeResults(t *testing.T) {
+	s := withLargeCollection(t)
 	budget := &s.o.Engine.Memory
 	for path, body := range map[string]string{"find": `{"withIds":true}`, "aggregate": `{"pipeline":[]}`} {
 		budget.Results, budget.LargeResults = memory.NewPool(2*mediumResult), memory.NewPool(largestResult)
 		w := post(t.Context(), s, "collections/large/"+path, body)
 		var result struct{ Documents, IDs []any }
-		if err := json.Unmarshal(w.Body.Bytes(), &result); err != nil || len(result.Documents) != len(ids) || path == "find" && len(result.IDs) != len(ids) {
+		err := json.Unmarshal(w.Body.Bytes(), &result)
+		if err != nil || len(result.Documents) != largeDocuments || path == "find" && len(result.IDs) != largeDocuments {
 			t.Errorf("%s: %d documents and %d IDs, %v", path, len(result.Documents), len(result.IDs), err)
 		}
 		medium, _ := budget.Results.Usage()
@@ -44,6 +54,31 @@ func TestLargeResults(t *testing.T) {
 		if w := post(t.Context(), s, "collections/c/"+path, body); w.Code != http.StatusOK {
 			t.Errorf("a small %s without memory: %d %.200s", path, w.Code, w.Body)
 		}
+	}
+}
+
+// observedWriter calls a function before each write of a response.
+type observedWriter struct {
+	http.ResponseWriter
+	beforeWrite func()
+}
+
+func (w observedWriter) Write(p []byte) (int, error) {
+	w.beforeWrite()
+	return w.ResponseWriter.Write(p)
+}
+
+// A client that reads slowly holds the memory of its own result, not that of the largest possible one.
+func TestSentResultHoldsItsSize(t *testing.T) {
+	s := withLargeCollection(t)
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/v1/collections/large/documents", nil)
+	var most int64
+	s.ServeHTTP(observedWriter{httptest.NewRecorder(), func() {
+		held, _ := s.o.Engine.Memory.LargeResults.Usage()
+		most = max(most, held)
+	}}, r)
+	if most < mediumResult || most > 3*mediumResult {
+		t.Errorf("a result of 5 MB holds %d bytes while it is sent", most)
 	}
 }
 

@@ -27,6 +27,7 @@ const (
 
 // hold charges a result that has grown to so many bytes, until the response has been sent.
 func (c *call) hold(ctx context.Context, bytes int) error {
+	c.resultBytes = int64(bytes)
 	if bytes <= max(smallResult, int(c.result)) || c.largeResult > 0 {
 		return nil
 	}
@@ -56,6 +57,14 @@ func (c *call) holdLarge(granted bool) error {
 	return nil
 }
 
+// trimResult releases what a complete result has reserved and does not need, because its client may read slowly.
+// It keeps as much again for the JSON of a large document.
+func (c *call) trimResult() {
+	spare := max(c.largeResult-2*c.resultBytes, 0)
+	c.server.o.Engine.Memory.LargeResults.Release(spare)
+	c.largeResult -= spare
+}
+
 // documentList is a response whose first member is an array of documents.
 type documentList interface {
 	// split returns the documents, and the response with an empty array.
@@ -76,6 +85,7 @@ func (r *aggregateResult) split() (int, func([]byte, int) []byte, any) {
 
 // respond writes the results of a handler as the response, unless it has failed.
 func respond[Out any](c *call, out *Out, err error) error {
+	c.trimResult()
 	if list, ok := any(out).(documentList); ok && err == nil && c.result+c.largeResult > 0 {
 		return c.streamList(list)
 	}
