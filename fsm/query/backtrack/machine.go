@@ -14,7 +14,7 @@ import (
 var ErrLimit = errors.New("backtrack: the search exceeds its limits")
 
 const (
-	// maxFrames bounds the stack to 8 MiB. An iteration of a group takes three frames or more.
+	// maxFrames bounds the stack to 6 MiB. An iteration of a group takes three frames or more.
 	maxFrames = 1 << 18
 	// keptFrames is the largest stack that is kept for another search.
 	keptFrames = 1 << 10
@@ -44,7 +44,7 @@ type machine struct {
 var machines = sync.Pool{New: func() any { return new(machine) }}
 
 // Find returns the first match at or after a byte offset: the start and end of the match and of each group, with -1
-// for a group that took no part. It returns nil if there is no match. A step is one instruction or one character.
+// for a group that took no part. It returns nil if there is no match. A step is one instruction, or a few characters.
 func (p *Program) Find(text string, from, steps int) (offsets []int, err error) {
 	m := machines.Get().(*machine)
 	m.text, m.from, m.steps = text, from, steps
@@ -76,6 +76,10 @@ func (m *machine) search(first *instruction) bool {
 			}
 			start += skipped
 		}
+		for !anchored && m.cannotMatch(first, start) {
+			_, size := m.char(start, false)
+			start += size
+		}
 		m.tried = start
 		if end, ok := m.run(first, start); ok {
 			m.registers[0], m.registers[1] = start, end
@@ -88,6 +92,11 @@ func (m *machine) search(first *instruction) bool {
 		start = m.tried + size
 	}
 	return false
+}
+
+// cannotMatch reports whether the next byte rules an instruction out.
+func (m *machine) cannotMatch(in *instruction, pos int) bool {
+	return pos < len(m.text) && in.excluded.has(m.text[pos])
 }
 
 // run executes instructions up to opMatch. After a failure the stack and the registers are as before. After a match
@@ -131,7 +140,7 @@ func (m *machine) execute(in *instruction, pos int) (*instruction, int) {
 	case opAnchor:
 		ok = m.isAt(in.anchor, pos)
 	case opEither:
-		m.stack = append(m.stack, frame{in: in.other, pos: pos})
+		return m.either(in, pos), pos
 	case opOpen:
 		m.set(in.register, pos)
 	case opClose:
@@ -197,6 +206,25 @@ func (m *machine) set(register, value int) {
 	m.registers[register] = value
 }
 
+// either returns the first alternative that the next byte allows, or nil.
+func (m *machine) either(in *instruction, pos int) *instruction {
+	const skipsPerStep = 8
+	skipped := 0
+	for ; in.op == opEither && !m.cannotMatch(in, pos) && m.cannotMatch(in.next, pos); skipped++ {
+		in = in.other
+	}
+	m.steps -= skipped / skipsPerStep
+	switch {
+	case m.cannotMatch(in, pos):
+		return nil
+	case in.op != opEither:
+		return in
+	case !m.cannotMatch(in.other, pos):
+		m.stack = append(m.stack, frame{in: in.other, pos: pos})
+	}
+	return in.next
+}
+
 // loop chooses between another iteration and the rest of the pattern. An empty iteration is the last one.
 func (m *machine) loop(in *instruction, pos int) *instruction {
 	count, began := m.registers[in.register], m.registers[in.register+1]
@@ -237,7 +265,8 @@ func (m *machine) repeat(in *instruction, pos int) (end int, ok bool) {
 		}
 		pos += size
 	}
-	m.steps -= count
+	const charsPerStep = 4
+	m.steps -= count / charsPerStep
 	switch {
 	case count < in.min:
 		return 0, false

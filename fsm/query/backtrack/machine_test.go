@@ -110,6 +110,9 @@ func TestLimits(t *testing.T) {
 		{`\A(?:ab)*(?=c)`, long + long, 1 << 30, true}, // by its stack
 		{`\A(?:ab)*\z`, long, 4 * len(long), false},
 		{`[^\n]*c(?=d)`, long, 4 * len(long), false},
+		{`(?<=c[^\n]*)d`, long + "d", 2 * len(long), false},
+		{`(?=[^\n]{50}c)`, long, 16 * len(long), false},
+		{`(?<!c)(?:` + strings.Repeat(`[Cc][Dd]|[Ee][Ff]|`, 100) + `g)`, long, 1000, false},
 		{`cd(?=e)`, long, 10, false},
 		{`\X`, "a" + strings.Repeat("\u0301", 1000), 10_000, false},
 	} {
@@ -118,7 +121,7 @@ func TestLimits(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := program.Find(c.text, 0, c.steps); errors.Is(err, ErrLimit) != c.exceeds {
-			t.Errorf("%s: %v", c.pattern, err)
+			t.Errorf("%.50s: %v", c.pattern, err)
 		}
 	}
 }

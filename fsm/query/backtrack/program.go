@@ -2,6 +2,7 @@ package backtrack
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"unicode/utf8"
 
@@ -51,6 +52,46 @@ type instruction struct {
 	text              string
 	min, max          int
 	group, register   int
+	excluded          byteSet // the instruction and its successors fail if the text goes on with one of these
+}
+
+// byteSet is a set of bytes.
+type byteSet [4]uint64
+
+func (s *byteSet) has(b byte) bool { return s[b/64]&(1<<(b%64)) != 0 }
+
+func (s byteSet) intersect(o byteSet) byteSet {
+	return byteSet{s[0] & o[0], s[1] & o[1], s[2] & o[2], s[3] & o[3]}
+}
+func (s byteSet) union(o byteSet) byteSet {
+	return byteSet{s[0] | o[0], s[1] | o[1], s[2] | o[2], s[3] | o[3]}
+}
+
+var allBytes = byteSet{math.MaxUint64, math.MaxUint64, math.MaxUint64, math.MaxUint64}
+
+// withExcluded computes excluded from that of the successors. It stays empty where they are not known yet, as
+// within a loop.
+func (in *instruction) withExcluded() *instruction {
+	switch {
+	case in.op == opIfLook:
+		in.excluded = in.next.excluded.union(in.body.excluded).intersect(in.other.excluded)
+	case in.op == opEither, in.op == opIfGroup, in.op == opLoop:
+		in.excluded = in.next.excluded.intersect(in.other.excluded)
+	case in.op == opOpen, in.op == opClose, in.op == opAnchor, in.op == opEnter, in.op == opIterate:
+		in.excluded = in.next.excluded
+	case in.op == opAtomic:
+		in.excluded = in.body.excluded
+	case in.backward:
+	case in.op == opText:
+		in.excluded = allBytes
+		in.excluded[in.text[0]/64] &^= 1 << (in.text[0] % 64)
+	case in.op == opGreedy, in.op == opPossess, in.op == opLazy:
+		in.excluded = byteSet{^in.class.ascii[0], ^in.class.ascii[1]}
+		if in.min == 0 {
+			in.excluded = in.excluded.intersect(in.next.excluded)
+		}
+	}
+	return in
 }
 
 // class is a set of characters.
@@ -87,7 +128,7 @@ func (c *class) lookUp(r rune) bool {
 
 var (
 	matched = &instruction{op: opMatch}
-	failed  = &instruction{op: opFail}
+	failed  = &instruction{op: opFail, excluded: allBytes}
 )
 
 // Compile compiles a pattern in the syntax of regexp2. A syntax error is a *syntax.Error.
@@ -132,6 +173,7 @@ func (c *compiler) compile(n *syntax.RegexNode, next *instruction) *instruction 
 		rest := c.compile(n.Children[last], next)
 		for _, child := range slices.Backward(n.Children[:last]) {
 			rest = &instruction{op: opEither, next: c.compile(child, next), other: rest}
+			rest.withExcluded()
 		}
 		return rest
 	case syntax.NtMulti:
@@ -154,11 +196,12 @@ func (c *compiler) compile(n *syntax.RegexNode, next *instruction) *instruction 
 		in.op, in.group, in.caseless = opReference, n.M, n.Options&syntax.IgnoreCase != 0
 	case syntax.NtCapture:
 		in.op, in.group, in.register = opClose, n.M, c.allocate(1)
-		return &instruction{op: opOpen, register: in.register, next: c.compile(n.Children[0], in)}
+		in = &instruction{op: opOpen, register: in.register, next: c.compile(n.Children[0], in.withExcluded())}
 	case syntax.NtLoop, syntax.NtLazyloop:
 		in.op, in.lazy, in.min, in.max, in.register = opLoop, n.T == syntax.NtLazyloop, n.M, n.N, c.allocate(2)
 		in.other = &instruction{op: opIterate, register: in.register, next: c.compile(n.Children[0], in)}
-		return &instruction{op: opEnter, register: in.register, next: in}
+		in.other.withExcluded()
+		in = &instruction{op: opEnter, register: in.register, next: in.withExcluded()}
 	case syntax.NtAtomic:
 		in.op, in.body = opAtomic, c.compile(n.Children[0], matched)
 	case syntax.NtPosLook:
@@ -174,7 +217,7 @@ func (c *compiler) compile(n *syntax.RegexNode, next *instruction) *instruction 
 	default:
 		c.err = fmt.Errorf("it has an unsupported construct (%d)", n.T)
 	}
-	return in
+	return in.withExcluded()
 }
 
 // branches compiles those of a conditional group. The second is optional.
