@@ -959,26 +959,17 @@ func TestTransferToNobody(t *testing.T) {
 	}
 }
 
-// The followers commit an entry that the leader cannot apply, because its own disk hangs.
 func TestStuckApplyIsVisible(t *testing.T) {
-	var block blockingFS
-	c := seeded(t, 3, 1, func(id placement.NodeID, cfg *Config) {
-		if id == "n1" {
-			cfg.FS = errorfs.Wrap(vfs.Default, &block)
-		}
-	})
-	l := c.leadBy(1, "n1")
-	gate := make(chan struct{})
-	release := sync.OnceFunc(func() {
-		block.gate.Store(nil)
-		close(gate)
-	})
+	c := seeded(t, 3, 1, func(placement.NodeID, *Config) {})
+	c.leadBy(1, "n1")
+	follower := c.group("n2", 1)
+	// Apply ends by waking the waiters of the applied index, which needs their lock.
+	follower.applied.mu.Lock()
+	release := sync.OnceFunc(follower.applied.mu.Unlock)
 	defer release()
-	block.gate.Store(&gate)
-	var proposer sync.WaitGroup
-	proposer.Go(func() { _, _ = l.Propose(ctxFor(t, time.Minute), write(api.OpPut, "a", raw(t, map[string]any{}))) })
-	c.wait("Apply to be stuck", func() bool { return l.ApplyingFor() > 100*time.Millisecond })
+	follower.applied.n.Add(1)
+	c.must(1, write(api.OpPut, "a", raw(t, map[string]any{})))
+	c.wait("Apply to be stuck", func() bool { return follower.ApplyingFor() > 100*time.Millisecond })
 	release()
-	proposer.Wait()
-	c.wait("Apply to be idle", func() bool { return l.ApplyingFor() == 0 })
+	c.wait("Apply to be idle", func() bool { return follower.ApplyingFor() == 0 })
 }
