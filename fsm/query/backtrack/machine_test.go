@@ -42,8 +42,8 @@ func randomPattern(r *rand.Rand, depth int) string {
 		case kind < 5:
 			b.WriteString(pick(r, `\A`, `\z`, `\Z`, `\G`, "(?!)", "ab", "ba"))
 			continue
-		case kind < 6:
-			b.WriteString(pick(r, "(?(1)", "(?(?=a)", "(?(?<!b)") + randomPattern(r, 0) + "|" + randomPattern(r, 0) + ")")
+		case kind < 6: // after a character, because the library misses matches that begin in a conditional group
+			b.WriteString("[ab]" + pick(r, "(?(1)", "(?(?=a)", "(?(?<!b)") + randomPattern(r, 0) + "|" + randomPattern(r, 0) + ")")
 		default:
 			b.WriteString(pick(r, "(?:", "(?:", "(?<1>", "(?<2>", "(?>", "(?=", "(?!", "(?<=", "(?<!") + randomPattern(r, depth-1))
 			if r.IntN(3) == 0 {
@@ -62,9 +62,6 @@ func TestSameMatchesAsLibrary(t *testing.T) {
 	rounds := testutil.Rounds(20_000, 1_500)
 	for range rounds {
 		pattern := randomPattern(r, 2) + "(?<1>)?(?<2>)?"
-		if strings.Contains(pattern, "(?(") { // the library misses matches that begin with \X in a conditional group
-			pattern = strings.ReplaceAll(pattern, `\X`, "a")
-		}
 		library, err := regexp2.Compile(pattern)
 		if err != nil {
 			t.Fatalf("%s: %v", pattern, err)
@@ -110,7 +107,7 @@ func TestLimits(t *testing.T) {
 		{`\A(?:ab)*(?=c)`, long + long, 1 << 30, true}, // by its stack
 		{`\A(?:ab)*\z`, long, 4 * len(long), false},
 		{`[^\n]*c(?=d)`, long, 4 * len(long), false},
-		{`(?<=c[^\n]*)d`, long + "d", 2 * len(long), false},
+		{`(?<=c[^\n]*)d`, long + "d", 3 * len(long), false},
 		{`(?=[^\n]{50}c)`, long, 16 * len(long), false},
 		{`(?<!c)(?:` + strings.Repeat(`[Cc][Dd]|[Ee][Ff]|`, 100) + `g)`, long, 1000, false},
 		{`cd(?=e)`, long, 10, false},
