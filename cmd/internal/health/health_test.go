@@ -101,6 +101,9 @@ func TestProblems(t *testing.T) {
 			s.Topology.Waiting = []api.NodeInfo{{ID: "n3", Incarnation: "new"}}
 		}, `1 node n3 (h3:7400) is not responding: connection refused; restart it, or replace it if it is permanently lost (idb cluster replace n3 --with NODE)
 1 node n3 restarted without its data: it is waiting to rebuild its replicas (idb cluster replace n3)`},
+		"a failing sink": {func(s *api.ClusterStatus) {
+			s.Nodes[0].Status.Problems = []api.NodeProblem{{Kind: api.ProblemJob, Text: "sink a has been failing for 1m0s"}}
+		}, `1 sink a has been failing for 1m0s: node n1 reports it, and this command shows the error (idb sink list)`},
 		"two nodes of one name": {func(s *api.ClusterStatus) { s.Topology.Waiting = []api.NodeInfo{{ID: "n3", Incarnation: "new"}} },
 			`1 another node named n3 is waiting to join: stop it, or restart it with a unique name`},
 		"no cluster": {func(s *api.ClusterStatus) { s.Topology, s.Nodes = api.Topology{}, s.Nodes[:1] },

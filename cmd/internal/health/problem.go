@@ -212,12 +212,28 @@ func (c *Cluster) nodeProblems(n *Node) {
 			continue
 		}
 		if p.Kind == api.ProblemJob {
-			why := "it runs on " + name + "; idb view list, sink list, plugin show, link status or job list has the error"
-			c.Problems = append(c.Problems, Problem{Severity: Warning, What: p.Text, Why: why, Command: "idb job list", Job: true})
+			why := name + " reports it, and this command shows the error"
+			c.Problems = append(c.Problems, Problem{Severity: Warning, What: p.Text, Why: why, Command: commandForJob(p.Text), Job: true})
 			continue
 		}
 		c.found(Warning, name+": "+p.Kind, p.Text, "")
 	}
+}
+
+// commandForJob returns the command that shows the error of the work with which a problem's text begins.
+func commandForJob(text string) string {
+	for prefix, command := range map[string]string{
+		"materialized view ": "idb view status",
+		"sink ":              "idb sink list",
+		"job sink-":          "idb sink list",
+		"link ":              "idb link status",
+		"job trigger-":       "idb plugin show PLUGIN",
+	} {
+		if strings.HasPrefix(text, prefix) {
+			return command
+		}
+	}
+	return "idb job list"
 }
 
 // drainProblems says what drained nodes cost where no other node could take their replicas: the

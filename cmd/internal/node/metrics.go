@@ -273,7 +273,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	out.counter("idb_transaction_retries_total", "Coordinated commits that were retries.", float64(s.Retries))
 	out.gauge("idb_transactions_running", "Commits in progress, including those already acknowledged to the client.", float64(s.Running))
 	out.counter("idb_panics_total", "Panics that have ended a request, a live query or a step of a job.", float64(n.engine.Panics()))
-	out.gauge("idb_jobs_failing", "Jobs on this node that have stopped, or keep failing.", float64(len(n.engine.Jobs.Problems())))
+	out.gauge("idb_jobs_failing", "Jobs on this node that have stopped, or keep failing.", float64(len(n.jobProblems())))
 	out.query(n.engine.Reads.QueryStats())
 	out.consumers(n)
 	out.linkedClusters(n)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/feature/views"
 )
 
 // status is what this node knows of itself.
@@ -66,13 +67,24 @@ func (n *Node) problems() []api.NodeProblem {
 			out = append(out, api.NodeProblem{Kind: api.ProblemLeaderless, Text: text})
 		}
 	}
-	for _, text := range n.engine.Jobs.Problems() {
+	for _, text := range n.jobProblems() {
 		out = append(out, api.NodeProblem{Kind: api.ProblemJob, Text: text})
 	}
 	for _, text := range slices.Concat(n.openPorts(), n.openFiles()) {
 		out = append(out, api.NodeProblem{Kind: api.ProblemOpen, Text: text})
 	}
 	return out
+}
+
+// jobProblems describes the background work that this node should be doing, and that has stopped or keeps failing.
+func (n *Node) jobProblems() []string {
+	problems := n.engine.Jobs.Problems()
+	if n.leadsCluster() {
+		for _, name := range views.Blocked(n.engine, n.places.View()) {
+			problems = append(problems, "materialized view "+name+" has stopped with an error")
+		}
+	}
+	return problems
 }
 
 // groupStatus is this node's replicas, the placement group first.

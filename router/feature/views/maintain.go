@@ -84,6 +84,17 @@ type viewJob struct {
 	definition  Definition
 }
 
+// Blocked returns the views that have no job, because their source or a permission is missing.
+func Blocked(r *engine.Engine, v *placement.View) (names []string) {
+	for c := range v.Collections.Materialized() {
+		d := DefinitionOf(c)
+		if _, e := sourceOf(r, v, c.Name, &d); e != nil {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
+
 // viewJobs lists the views that have a source, and whose user may read it.
 func viewJobs(r *engine.Engine, v *placement.View) (all []jobs.Job) {
 	for c := range v.Collections.Materialized() {

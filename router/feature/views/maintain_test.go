@@ -102,3 +102,15 @@ func TestViewHistory(t *testing.T) {
 		t.Error("the view was not rebuilt without its history")
 	}
 }
+
+func TestViewWithoutSourceIsBlocked(t *testing.T) {
+	c, _ := newViewCluster(t)
+	e := c.engines[0]
+	before := Blocked(e, c.Places.View())
+	if _, err := e.NewSession(nil).Alter(t.Context(), &api.AlterRequest{Name: "items", Action: api.AlterDrop}); err != nil {
+		t.Fatal(err)
+	}
+	if after := Blocked(e, c.Places.View()); len(before) != 0 || fmt.Sprint(after) != "[sums]" {
+		t.Errorf("%v before the drop, and %v after it", before, after)
+	}
+}
