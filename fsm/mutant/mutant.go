@@ -75,6 +75,8 @@ const (
 	QueryUnbound     Name = "query-unbound"       // a commit does not depend on what the transaction's queries have read
 	OwnReadUnbound   Name = "own-read-unbound"    // after a write, a transaction does not depend on the index ranges that it reads
 	OwnUnseen        Name = "own-unseen"          // a transaction's query does not see what the transaction has written
+	OwnIndexStale    Name = "own-index-stale"     // the index of a transaction's own writes misses a later write
+	ReadBeforeRename Name = "read-before-rename"  // a query keeps a timestamp from before a rename that others have seen
 )
 
 // What leaders do.

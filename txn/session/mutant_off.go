@@ -7,5 +7,6 @@ const (
 	lockTrusted       = false
 	queryUnbound      = false
 	releasedValueHeld = false
+	ownIndexStale     = false
 	missingUnread     = false
 )

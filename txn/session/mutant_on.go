@@ -8,5 +8,6 @@ var (
 	lockTrusted       = mutant.On(mutant.LockTrusted)
 	queryUnbound      = mutant.On(mutant.QueryUnbound)
 	releasedValueHeld = mutant.On(mutant.ReleasedValueHeld)
+	ownIndexStale     = mutant.On(mutant.OwnIndexStale)
 	missingUnread     = mutant.On(mutant.MissingUnread)
 )

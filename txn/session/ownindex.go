@@ -185,7 +185,7 @@ func (c *collection) indexOf(path string) *ownIndex {
 
 // noteChange makes the indexes read a document again before their next use.
 func (c *collection) noteChange(p *pendingDoc) {
-	if c.indexes != nil {
+	if c.indexes != nil && !ownIndexStale {
 		c.changed = append(c.changed, p)
 	}
 }

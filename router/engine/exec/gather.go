@@ -300,7 +300,8 @@ func (f *findExecution) reroute(ctx context.Context, moved []*shardCursor, backo
 		return nil, moved[0].err
 	}
 	// A timestamp that this request has chosen may precede a rename that others saw before the request began.
-	if f.req.AtTime == 0 && len(f.req.Cursor) == 0 && v.Rebound(f.want.Collection, uint64(f.from.time)) {
+	chosen := f.req.AtTime == 0 && len(f.req.Cursor) == 0
+	if chosen && v.Rebound(f.want.Collection, uint64(f.from.time)) && !mutant.On(mutant.ReadBeforeRename) {
 		return nil, moved[0].err
 	}
 	if rules, e := auth.ReadRules(ctx, f.caller, v, f.want.Collection, coll); e != nil || !rules.ReadsAlike(f.rules) {

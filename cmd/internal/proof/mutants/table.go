@@ -93,6 +93,8 @@ var (
 	resolvedBelow   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestResolvedIsBelowPrepared$", seconds: 30}
 	writesAhead     = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestLeaderWritesAhead$", seconds: 30}
 	txQueries       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestQueriesInTransactions$", seconds: 60}
+	ownIndex        = catcher{ring: "unit", pkg: "router/engine", run: "^TestIndexedWritesGiveTheSameResults$", seconds: 10}
+	readAfterRename = catcher{ring: "unit", pkg: "router/engine", run: "^TestReadDoesNotPrecedeRename$", seconds: 5}
 	findOwn         = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestFindOwn$", seconds: 30}
 	engineCommits   = catcher{ring: "unit", pkg: "router/engine", run: "^TestCommitRetries$", seconds: 30}
 	uniqueAtWrite   = catcher{ring: "unit", pkg: "router/engine", run: "^TestUniqueAtWrite$", seconds: 30}
@@ -474,5 +476,7 @@ var table = []row{
 	{mutant.LockTrusted, "what a transaction has locked is taken to stay as it is", lostLocks, `which has changed since`, 3},
 	{mutant.QueryUnbound, "a commit does not depend on what the transaction's queries have read", txQueries, `a phantom: <nil>`, 3},
 	{mutant.OwnUnseen, "a transaction's query does not see what the transaction has written", findOwn, `own documents`, 3},
+	{mutant.OwnIndexStale, "the index of a transaction's own writes misses a later write", ownIndex, `with the collation`, 1},
+	{mutant.ReadBeforeRename, "a query keeps a timestamp from before a rename that others have seen", readAfterRename, `want those of b`, 1},
 	{mutant.OldAnswersConfirm, "a read joins a confirmation that began before it", oldAnswers, `confirmed a (joined )?read`, 3},
 }
