@@ -107,7 +107,7 @@ func (s *Service) fetch(ctx context.Context, r *api.PluginRelease) (*wasm.Module
 		}
 		return nil, api.Refuse(api.CodePluginFailed, "plugin %s: its stored module is damaged (remove the plugin, and install it again)", name)
 	}
-	compiled, err := s.runtime.Compile(ctx, code)
+	compiled, err := s.runtime.CompileInstalled(ctx, code)
 	if failure, ok := errors.AsType[*wasm.Error](err); ok {
 		return nil, api.Refuse(api.CodePluginFailed, "plugin %s: %v", name, failure)
 	} else if err != nil {

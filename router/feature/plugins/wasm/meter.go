@@ -142,7 +142,7 @@ func (m *functionMeter) function(sig signature) []byte {
 	m.complexity += complexity
 	m.squaredBlocks += m.blocks * m.blocks
 	tooLarge := m.compilerBytes-bytesBefore > maxFunctionCompilerBytes || m.compilerBytes > maxModuleCompilerBytes
-	if tooLarge || complexity > maxFunctionComplexity || m.complexity > maxModuleComplexity || m.squaredBlocks > maxSquaredBlocks {
+	if tooLarge && !m.installed || complexity > maxFunctionComplexity || m.complexity > maxModuleComplexity || m.squaredBlocks > maxSquaredBlocks {
 		m.fail("the module is too complex to compile; split its largest functions, or build it with optimization")
 	}
 

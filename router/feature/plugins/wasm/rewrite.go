@@ -89,7 +89,8 @@ func (s *section) add(entry []byte) { s.count, s.entries = s.count+1, append(s.e
 // sections and unknown exports are dropped. The start function becomes an export, so that it runs metered.
 type rewriter struct {
 	reader
-	out map[byte]*section
+	out       map[byte]*section
+	installed bool // see Runtime.CompileInstalled
 
 	types         []signature
 	functions     []signature // the imports first
@@ -112,11 +113,11 @@ type rewritten struct {
 
 // Check reports why a module cannot be a plugin, without compiling it. Compile can find more.
 func Check(code []byte) error {
-	_, err := rewrite(code)
+	_, err := rewrite(code, false)
 	return err
 }
 
-func rewrite(code []byte) (rewritten, error) {
+func rewrite(code []byte, installed bool) (rewritten, error) {
 	switch {
 	case len(code) > MaxModuleBytes:
 		return rewritten{}, errorf(Invalid, "the module has %d bytes; the limit is %d", len(code), MaxModuleBytes)
@@ -125,7 +126,7 @@ func rewrite(code []byte) (rewritten, error) {
 	case !bytes.HasPrefix(code, []byte(header)):
 		return rewritten{}, errorf(Invalid, "the file is a WebAssembly component or of an unknown version; a plugin is a core module")
 	}
-	w := &rewriter{reader: reader{rest: code[len(header):]}, out: map[byte]*section{}, exported: map[string]bool{}}
+	w := &rewriter{reader: reader{rest: code[len(header):]}, out: map[byte]*section{}, exported: map[string]bool{}, installed: installed}
 	for _, id := range []byte{sectionType, sectionImport, sectionGlobal, sectionExport} {
 		w.out[id] = &section{}
 	}

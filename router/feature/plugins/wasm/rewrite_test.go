@@ -150,3 +150,11 @@ func FuzzModule(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, code []byte) { checkModule(t, code) })
 }
+
+// Release 0.3.0 has installed such modules.
+func TestInstalledModuleMayExceedCompilerMemory(t *testing.T) {
+	code := minimal("\x00", "\x41\x00"+strings.Repeat("\xb2\xa9", 100_000)+"\x1a")
+	if _, err := rewrite(code, true); err != nil || Check(code) == nil {
+		t.Errorf("an installed module: %v; a new one: %v", err, Check(code))
+	}
+}

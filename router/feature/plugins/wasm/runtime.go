@@ -72,13 +72,23 @@ type Module struct {
 // Compile checks and compiles a module. A compilation that has started cannot be canceled; the limits of
 // Check bound it.
 func (r *Runtime) Compile(ctx context.Context, code []byte) (*Module, error) {
+	return r.build(ctx, code, false)
+}
+
+// CompileInstalled is Compile for a module that the cluster has accepted. Release 0.3.0 had no limit on the
+// compiler's memory, so that limit does not apply.
+func (r *Runtime) CompileInstalled(ctx context.Context, code []byte) (*Module, error) {
+	return r.build(ctx, code, true)
+}
+
+func (r *Runtime) build(ctx context.Context, code []byte, installed bool) (*Module, error) {
 	select {
 	case r.compiling <- struct{}{}:
 		defer func() { <-r.compiling }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	metered, err := rewrite(code)
+	metered, err := rewrite(code, installed)
 	if err != nil {
 		return nil, err
 	}
