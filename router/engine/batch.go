@@ -53,7 +53,8 @@ type batch struct {
 	// born is the age of all transactions of a batch with several statements, so that each waits for the locks
 	// of the one before. It is 0 for a single statement.
 	born      hlc.Timestamp
-	explained int // rejections with details
+	explained int  // rejections with details
+	repeated  bool // another attempt has run, so the records are read first
 }
 
 func (s *Session) newBatch(o BatchOptions) *batch {
@@ -69,7 +70,13 @@ func (b *batch) interrupts(ctx context.Context, err error) bool {
 // Execute runs statements in their order, and returns a result for each one that ran. An error ends the batch;
 // the results then say what was committed before it.
 func (s *Session) Execute(ctx context.Context, o BatchOptions, all []Statement) ([]StatementResult, error) {
+	done, waited, err := s.e.turns.take(ctx, o.Retry)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
 	b := s.newBatch(o)
+	b.repeated = waited
 	ctx = b.validating(ctx)
 	if len(all) > 1 {
 		b.born = s.e.Opts.Clock.Now()

@@ -3,9 +3,12 @@ package engine
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -76,4 +79,45 @@ func TestRecordedFailureCountsItsDocument(t *testing.T) {
 	if err != nil || record == nil || !strings.Contains(doc.Raw(record.Body).String(), `"taken":[0]`) {
 		t.Errorf("%+v, %v", record, err)
 	}
+}
+
+// Eight attempts of a batch on one node log as many entries as one.
+func TestConcurrentAttemptsDoNotContend(t *testing.T) {
+	routertest.InVirtualTime(t, func(t *testing.T) {
+		c := routertest.NewFakeCluster(t, 1, 2)
+		var all []Statement
+		for i := range 200 {
+			c.Put("n1", "c", strconv.Itoa(i), routertest.M{"n": 0})
+			filter := routertest.Value(t, fmt.Sprintf(`{"_id":"%d"}`, i))
+			all = append(all, Statement{Collection: "c", Filter: filter, Update: routertest.Value(t, `{"$inc":{"n":1}}`)})
+		}
+		logged := func() (entries uint64) {
+			for _, g := range c.Groups {
+				g.Mu.Lock()
+				entries += g.Index
+				g.Mu.Unlock()
+			}
+			return entries
+		}
+		entriesOf := func(number int64, attempts int) uint64 {
+			before := logged()
+			var running sync.WaitGroup
+			for range attempts {
+				running.Go(func() {
+					options := BatchOptions{Retry: &OperationID{Key: "session", Number: number}}
+					if results, err := nodeSession(c).Execute(t.Context(), options, slices.Clone(all)); err != nil || len(results) != len(all) {
+						t.Errorf("%d results, %v", len(results), err)
+					}
+				})
+			}
+			running.Wait()
+			time.Sleep(time.Minute) // until the commits are resolved
+			return logged() - before
+		}
+		one, eight := entriesOf(1, 1), entriesOf(2, 8)
+		t.Logf("%d entries for one attempt, %d for eight", one, eight)
+		if eight > 2*one {
+			t.Error("the attempts contend")
+		}
+	})
 }

@@ -65,6 +65,7 @@ type Engine struct {
 	queues       claimQueues
 	interactives interactives
 	records      sessionRecords
+	turns        attemptTurns
 	schemas      *schemaHook
 	evictions    evictions
 

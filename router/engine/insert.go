@@ -58,7 +58,13 @@ var errIDExists = api.Refuse(api.CodeAlreadyExists, "a document with this ID exi
 // A retryable insert records a failure that it continues after. describe returns the Mongo and the Message
 // to record, which a retry then reports.
 func (s *Session) Insert(ctx context.Context, o BatchOptions, collection string, all []Insertion, describe func(InsertFailure) *api.Error) (out InsertResult, err error) {
+	done, waited, err := s.e.turns.take(ctx, o.Retry)
+	if err != nil {
+		return out, err
+	}
+	defer done()
 	b := s.newBatch(o)
+	b.repeated = waited
 	ctx = b.validating(ctx)
 	check := false // whether IDs exist, at once
 	if b.Tx != nil {

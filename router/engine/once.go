@@ -29,8 +29,13 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 		}
 		key := SessionKey(s.e.Auth.ScopeOf(s.caller).User(), req.RequestID.AppendTo(nil))
 		s = s.e.SessionOf(s.e.Auth.WithUser(ctx, s.caller)) // a delegate may use session records
-		var err error
-		if record.id, err = s.recordID(ctx, &OperationID{Key: key}, req.Collection, req.ID, "call"); err != nil {
+		op := &OperationID{Key: key}
+		done, _, err := s.e.turns.take(ctx, op)
+		if err != nil {
+			return nil, err
+		}
+		defer done()
+		if record.id, err = s.recordID(ctx, op, req.Collection, req.ID, "call"); err != nil {
 			return nil, err
 		}
 	}

@@ -222,15 +222,20 @@ type sessionRecord struct {
 // readRecord reads a record in a transaction, whose commit then depends on it.
 func readRecord(ctx context.Context, tx *session.Tx, id string) (sessionRecord, error) {
 	d, err := tx.Get(ctx, api.SessionRecords, id)
-	if err != nil || d == nil {
-		return sessionRecord{id: id}, err
+	return decodeRecord(id, d), err
+}
+
+// decodeRecord returns an empty record for nil.
+func decodeRecord(id string, d *api.Document) sessionRecord {
+	if d == nil {
+		return sessionRecord{id: id}
 	}
 	r := sessionRecord{id: id, guard: intField(d.Body, "guard"), number: intField(d.Body, "txn"), updated: hlc.Timestamp(d.UpdatedAt)}
 	results, _ := doc.Field(d.Body, "done")
 	for it := results.Iter(); it.Next(); {
 		r.results = append(r.results, it.Value())
 	}
-	return r, nil
+	return r
 }
 
 func intField(d doc.Raw, name string) int64 {

@@ -80,7 +80,14 @@ func (b *batch) record(ctx context.Context, collection, id string, index int) (*
 	}
 	record := &sessionRecord{id: key, number: b.Retry.Number}
 	b.records = append(b.records, record)
-	return record, b.s.awaitRecord(ctx, key, id == "")
+	if !b.repeated {
+		return record, b.s.awaitRecord(ctx, key, id == "")
+	}
+	d, err := b.s.Document(ctx, api.SessionRecords, key)
+	if stored := decodeRecord(key, d); d != nil && stored.number == record.number {
+		*record = stored
+	}
+	return record, err
 }
 
 // commit runs a write in a transaction of its own, and adds its result to the session record unless that is
