@@ -36,6 +36,9 @@ func (r *Runner) Local(interrupt string) *api.JobsReply {
 		}
 		info := run.info
 		info.State, info.Done, info.Total = run.state, run.done.Load(), run.total.Load()
+		if info.State == api.JobRunning && run.isFailingLocked() {
+			info.State = api.JobRetrying
+		}
 		info.Tasks = []api.JobTask{{
 			Node: string(r.router.Opts.Self), Group: uint32(run.Group), State: info.State, Done: info.Done, Total: info.Total,
 			Micros: uint64(time.Since(run.started).Microseconds()), Error: run.failure,

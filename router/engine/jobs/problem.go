@@ -1,9 +1,15 @@
 package jobs
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // reportAfter is how long a task may fail before that is a problem of the node. An election takes less.
@@ -54,6 +60,55 @@ func (r *Run) Succeeded(part string) {
 	defer r.runner.mu.Unlock()
 	delete(r.failing, part)
 	delete(r.failing, wholeStep)
+}
+
+// isFailingLocked reports whether a part of the task retries within a step.
+func (r *Run) isFailingLocked() bool {
+	for part, f := range r.failing {
+		if part != wholeStep && f.lasts(time.Now()) {
+			return true
+		}
+	}
+	return false
+}
+
+// A task stops after maxPanics panics, or when the same rejection has lasted for stopAfter. Most remedies change
+// the catalog, so it then waits for such a change, and at most for stoppedFor.
+const (
+	maxPanics  = 3
+	stopAfter  = 5 * time.Minute
+	stoppedFor = time.Hour
+)
+
+// repeats notes the result of a step, and reports whether the task fails in the same way each time. A step that
+// has chosen its own pause expects to fail.
+func (r *Run) repeats(err error) bool {
+	if err == nil {
+		r.panics = 0
+	}
+	e, ok := errors.AsType[*api.Error](err)
+	switch {
+	case r.panics >= maxPanics:
+		return true
+	case !ok || router.JobRetries(e.Code) || r.wait > 0:
+		r.rejection = ""
+		return false
+	case e.Message != r.rejection:
+		r.rejection, r.rejectedSince = e.Message, time.Now()
+	}
+	return time.Since(r.rejectedSince) >= stopAfter
+}
+
+// awaitRemedy reports a task as stopped, and waits until it should try once more.
+func (r *Run) awaitRemedy(ctx context.Context, err error) {
+	places := r.runner.router.Opts.Placement
+	catalog := places.View().Catalog
+	r.runner.router.Log.Warn("job stopped after repeated failures", "job", r.spec.ID, "group", r.Group)
+	r.Halted(wholeStep)
+	r.setState(api.JobRetrying, fmt.Errorf("stopped for an hour or until the catalog changes, because it fails each time: %w", err))
+	ctx, cancel := context.WithTimeout(ctx, stoppedFor)
+	defer cancel()
+	_, _ = places.WaitFor(ctx, func(v *placement.View) bool { return v.Catalog != catalog }) // either end is a reason to try
 }
 
 // wholeStep is the part that the errors of steps are noted for.

@@ -34,6 +34,11 @@ type Run struct {
 	waitState string
 	yielded   time.Time
 
+	// Also owned by the task's goroutine; see repeats.
+	panics        int // since the last step that succeeded
+	rejection     string
+	rejectedSince time.Time
+
 	// Guarded by runner.mu.
 	job            Job // nil if it is attached
 	state, failure string
@@ -134,6 +139,7 @@ func (r *Run) step(ctx context.Context, checkpoint []byte) (next []byte, done bo
 		// A job has no replicated state in memory, and would end every node that takes it over.
 		if p := recover(); p != nil {
 			r.Wait(api.JobRetrying, afterPanic)
+			r.panics++
 			next, done, err = checkpoint, false, fmt.Errorf("%w: %v", r.runner.router.Panicked("a step", p), p)
 		}
 	}()

@@ -223,7 +223,11 @@ func (r *Runner) execute(ctx context.Context, run *Run) {
 		if run.wait > 0 {
 			state, wait = run.waitState, run.wait
 		}
-		run.setState(state, err)
+		if run.repeats(err) {
+			run.awaitRemedy(ctx, err)
+		} else {
+			run.setState(state, err)
+		}
 		if !router.Pause(ctx, wait) {
 			break
 		}

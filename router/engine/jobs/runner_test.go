@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -308,6 +309,67 @@ func TestFailingJobIsAProblem(t *testing.T) {
 			if !strings.HasPrefix(got, phase.want) || (got == "") != (phase.want == "") || strings.Contains(got, "secret") {
 				t.Errorf("%+v: %q", phase, got)
 			}
+		}
+	})
+}
+
+func TestJobStopsIfItAlwaysFails(t *testing.T) {
+	for name, fail := range map[string]func() error{
+		"panic":     func() error { panic("a defect") },
+		"rejection": func() error { return api.Refuse(api.CodeNotAllowed, "permission denied") },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 1, 1)
+			var steps atomic.Int32
+			var fixed atomic.Bool
+			step := func(ctx context.Context) error {
+				steps.Add(1)
+				if !fixed.Load() {
+					return fail()
+				}
+				time.Sleep(time.Second)
+				return nil
+			}
+			runner := runnerOf(c, "n1")
+			runner.Register("test", func(*placement.View) []jobs.Job {
+				return []jobs.Job{funcJob{jobs.Spec{ID: "broken", Groups: []placement.GroupID{1}}, step}}
+			})
+			defer run(t, c)()
+			time.Sleep(10 * time.Minute)
+			steps.Store(0)
+			time.Sleep(30 * time.Minute)
+			if problems := runner.Problems(); steps.Load() != 0 || !slices.Equal(problems, []string{"job broken has stopped with an error"}) {
+				t.Errorf("%s: %d more steps; %q", name, steps.Load(), problems)
+			}
+			fixed.Store(true)
+			c.Put("n1", "new", "a", M{}) // changes the catalog
+			time.Sleep(2 * time.Minute)
+			if problems := runner.Problems(); steps.Load() == 0 || len(problems) > 0 {
+				t.Errorf("%s, after a remedy: %d steps; %q", name, steps.Load(), problems)
+			}
+		})
+	}
+}
+
+// partJob retries within its step.
+type partJob struct{ funcJob }
+
+func (partJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, error) {
+	run.Failed("the destination")
+	<-ctx.Done()
+	return nil, false, ctx.Err()
+}
+
+func TestFailingPartIsListedAsRetrying(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		runnerOf(c, "n1").Register("test", func(*placement.View) []jobs.Job {
+			return []jobs.Job{partJob{funcJob{spec: jobs.Spec{ID: "sink", Groups: []placement.GroupID{1}}}}}
+		})
+		defer run(t, c)()
+		time.Sleep(time.Second)
+		if reply, err := request(c, ""); err != nil || len(reply.Jobs) != 1 || reply.Jobs[0].State != api.JobRetrying {
+			t.Errorf("%+v (%v)", reply, err)
 		}
 	})
 }
