@@ -1,8 +1,13 @@
 package router
 
 import (
+	"context"
 	"fmt"
 	"runtime/debug"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/impossibledb/idb/client/api"
 )
@@ -47,3 +52,43 @@ func (r *Router) Guard(work string, f func() error) (err error) {
 
 // Panics returns how many panics the node has recovered from.
 func (r *Router) Panics() uint64 { return r.panics.Load() }
+
+// Tasks is an errgroup.Group that passes a panic of a task on to the caller of Wait.
+type Tasks struct {
+	errgroup.Group
+	panicked atomic.Pointer[relayed]
+}
+
+// Go runs f in a new goroutine.
+func (t *Tasks) Go(f func() error) {
+	t.Group.Go(func() error {
+		defer func() {
+			if p := recover(); p != nil {
+				t.panicked.Store(withStack(p))
+			}
+		}()
+		return f()
+	})
+}
+
+// Wait waits for all tasks, and returns the first error.
+func (t *Tasks) Wait() error {
+	err := t.Group.Wait()
+	if p := t.panicked.Load(); p != nil {
+		panic(p)
+	}
+	return err
+}
+
+// Supervise runs a background loop, and starts it again a minute after a panic.
+func (r *Router) Supervise(ctx context.Context, work string, loop func(context.Context)) {
+	for {
+		err := r.Guard(work, func() error {
+			loop(ctx)
+			return nil
+		})
+		if err == nil || !Pause(ctx, time.Minute) {
+			return
+		}
+	}
+}

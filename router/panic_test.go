@@ -1,8 +1,12 @@
 package router
 
 import (
+	"context"
+	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/impossibledb/idb/client/api"
 )
@@ -25,4 +29,31 @@ func TestParallelPassesPanicToCaller(t *testing.T) {
 			t.Errorf("%v, after %d calls and %d panics", err, finished.Load(), r.Panics())
 		}
 	}
+}
+
+func TestTasksPassPanicToWait(t *testing.T) {
+	defer func() {
+		if p := fmt.Sprint(recover()); !strings.Contains(p, "a defect") {
+			t.Errorf("Wait has panicked with %s", p)
+		}
+	}()
+	var all Tasks
+	all.Go(func() error { panic("a defect") })
+	_ = all.Wait()
+}
+
+func TestSupervisedLoopStartsAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, starts := New(Options{}), 0
+		defer r.Close()
+		r.Supervise(t.Context(), "a loop", func(context.Context) {
+			starts++
+			if starts == 1 {
+				panic("a defect")
+			}
+		})
+		if starts != 2 || r.Panics() != 1 {
+			t.Errorf("%d starts, %d panics", starts, r.Panics())
+		}
+	})
 }

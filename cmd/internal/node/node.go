@@ -367,16 +367,19 @@ func (n *Node) serve() {
 	n.keepers.Go(func() { n.engine.Jobs.Run(ctx) })
 	n.bg.Go(func() { n.restOwn(ctx) })
 	n.bg.Go(func() { n.places.AgeAudit(ctx, func() bool { return local{n}.Leads(0) }) })
-	n.bg.Go(func() { n.balance(ctx) })
-	n.bg.Go(func() { n.history.run(ctx) })
+	supervise := func(work string, loop func(context.Context)) {
+		n.bg.Go(func() { n.engine.Supervise(ctx, work, loop) })
+	}
+	supervise("the balancer", n.balance)
+	supervise("the history of metrics", n.history.run)
 	n.bg.Go(func() { n.rewrites.finish(ctx) })
 	n.bg.Go(func() { n.reassign(ctx) })
-	n.bg.Go(func() { n.queries.run(ctx) })
-	n.bg.Go(func() { n.engine.ExpireRecords(ctx) })
-	n.bg.Go(func() { n.plugins.Run(ctx) })
-	n.bg.Go(func() { n.engine.ReclaimCollections(ctx, n.host.DiskFull) })
+	supervise("the history of queries", n.queries.run)
+	supervise("the expiry of session records", n.engine.ExpireRecords)
+	supervise("the maintenance of plugins", n.plugins.Run)
+	supervise("the purge of dropped collections", func(ctx context.Context) { n.engine.ReclaimCollections(ctx, n.host.DiskFull) })
 	if n.cfg.Traces.To != "" {
-		n.bg.Go(func() { n.sendTraces(ctx) })
+		supervise("the export of traces", n.sendTraces)
 	}
 	if n.cfg.Join != "" && n.identity.Load() == nil {
 		n.bg.Go(func() { n.join(ctx) })

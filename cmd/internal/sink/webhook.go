@@ -22,7 +22,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/net/http/httpguts"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/feature/cdc"
@@ -108,7 +107,7 @@ func (w *webhook) Deliver(ctx context.Context, events []*cdc.SinkEvent) error {
 		i := xxhash.Sum64String(e.Doc.ID) % webhookRequests
 		queues[i] = append(queues[i], e)
 	}
-	var all errgroup.Group
+	var all router.Tasks
 	for _, queue := range queues {
 		all.Go(func() error {
 			for _, e := range queue {

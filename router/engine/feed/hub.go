@@ -183,7 +183,7 @@ func (r *Reader) startReadLocked(s *stream) bool {
 		h.mu.Unlock()
 		all := r.newWatch(&api.WatchRequest{Collection: s.scope.Collection, Database: s.scope.Database, Before: true, MaxEvents: maxWatchEvents}, nil)
 		all.scope = s.scope
-		b, more, e := all.readOwn(ctx, fsm.AfterChanges(head))
+		b, more, e := all.readGuarded(ctx, fsm.AfterChanges(head))
 		h.mu.Lock()
 		switch s.read = nil; {
 		case ctx.Err() != nil:

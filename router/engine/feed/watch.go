@@ -293,6 +293,16 @@ func (w *watch) expired(from fsm.ChangePosition, e *api.Error) *api.Error {
 		w.subj, from.Time.Time().Format(time.RFC3339Nano), e.Message)
 }
 
+// readGuarded is readOwn for a goroutine that no request waits on directly.
+func (w *watch) readGuarded(ctx context.Context, from fsm.ChangePosition) (b eventBatch, more bool, e *api.Error) {
+	defer func() {
+		if p := recover(); p != nil {
+			e = w.r.Panicked("the shared read of a feed", p)
+		}
+	}()
+	return w.readOwn(ctx, from)
+}
+
 // readOwn reads the events after a position from the shard groups, which evaluate the filter.
 func (w *watch) readOwn(ctx context.Context, from fsm.ChangePosition) (b eventBatch, more bool, e *api.Error) {
 	var p router.Backoff

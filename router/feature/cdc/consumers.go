@@ -6,8 +6,6 @@ import (
 	"encoding/hex"
 	"regexp"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -224,7 +222,7 @@ func listConsumers(ctx context.Context, s *engine.Session, v *placement.View, na
 		return &api.ConsumersReply{}, nil
 	}
 	reply := &api.ConsumersReply{Consumers: make([]api.ConsumerInfo, len(visible))}
-	var all errgroup.Group
+	var all router.Tasks
 	all.SetLimit(describedAtOnce)
 	for i, c := range visible {
 		all.Go(func() (err error) {

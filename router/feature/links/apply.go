@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router"
@@ -145,7 +143,7 @@ func (p *puller) attempt(ctx context.Context, all []transaction, finish func(*ba
 }
 
 func (p *puller) lock(ctx context.Context, id api.RequestID, targets []*target) error {
-	var locks errgroup.Group
+	var locks router.Tasks
 	locks.SetLimit(parallelLocks)
 	for _, t := range targets {
 		locks.Go(func() error {

@@ -5,11 +5,10 @@ import (
 	"context"
 	"math"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
@@ -39,14 +38,14 @@ func (c *call) sizeOf(ctx context.Context, collection string) (s size, err error
 // read. Collections that are counted side by side share a consistent snapshot.
 func (c *call) databaseSizes(ctx context.Context, list []api.CollectionInfo) (map[string]int64, error) {
 	bytes := make([]uint64, len(list))
-	g, inner := errgroup.WithContext(ctx)
+	var g router.Tasks
 	g.SetLimit(64)
 	for i, info := range list {
 		if !c.s.o.Logins.May(&c.conn.who, api.RightRead, info.Name) || c.scope.Restricted(info.Name) {
 			continue
 		}
 		g.Go(func() error {
-			stats, err := c.engine.Size(inner, info.Name)
+			stats, err := c.engine.Size(ctx, info.Name)
 			bytes[i] = stats.Bytes
 			return err
 		})

@@ -50,7 +50,13 @@ const maxFastGetBytes = 2 << 10
 const readsAtOnce = 32
 
 // StartWire accepts the gets that qualify for the fast path.
-func (r *Server) StartWire(ctx context.Context, req *wire.Request, resp *wire.Responder) wire.Start {
+func (r *Server) StartWire(ctx context.Context, req *wire.Request, resp *wire.Responder) (start wire.Start) {
+	defer func() {
+		if p := recover(); p != nil {
+			_ = r.Panicked("the fast path of a get", p) // ServeWire responds
+			start = wire.StartApart
+		}
+	}()
 	if req.Kind != api.KindGet || len(req.Body) > maxFastGetBytes || r.Auth.IsLimited(r.session(req.Conn).Principal()) {
 		return wire.StartApart
 	}
@@ -123,10 +129,21 @@ func read(reads []any, snapshot func([]fsm.ReadKey) fsm.Snapshot, err error) {
 	for i, x := range reads {
 		xs[i] = x.(*fastGet)
 	}
-	if err != nil {
-		for _, x := range xs {
-			x.handOver()
+	var out wire.Replies
+	server := xs[0].r
+	// The reads that are left fall back to ServeWire, which reports their errors.
+	defer func() {
+		if p := recover(); p != nil {
+			_ = server.Panicked("the fast path of a get", p)
 		}
+		for _, x := range xs {
+			if x != nil {
+				x.handOver()
+			}
+		}
+		out.Flush()
+	}()
+	if err != nil {
 		return
 	}
 	// Sorted keys make the seeks cheaper.
@@ -141,22 +158,13 @@ func read(reads []any, snapshot func([]fsm.ReadKey) fsm.Snapshot, err error) {
 		keys[i] = x.key
 	}
 	s := snapshot(keys)
-	var out wire.Replies
-	// If Visit fails, the unvisited reads fall back to ServeWire, which reports the error. So does a document
-	// with an intent, which needs the coordinator partition.
+	defer s.Close()
+	// A document with an intent is left too, because it needs the coordinator partition.
 	_ = s.Visit(0, func(i int, d api.Document, err error) {
-		if !xs[i].reply(&out, d, err) {
-			xs[i].handOver()
+		if xs[i].reply(&out, d, err) {
+			xs[i] = nil
 		}
-		xs[i] = nil
 	})
-	s.Close()
-	for _, x := range xs {
-		if x != nil {
-			x.handOver()
-		}
-	}
-	out.Flush()
 }
 
 func (x *fastGet) handOver() {
