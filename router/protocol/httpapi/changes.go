@@ -64,13 +64,15 @@ func changeOf(e *api.FeedEvent) change {
 	return out
 }
 
-func (c *call) changesOf(events []api.FeedEvent) []change {
-	all := make([]change, len(events))
+// changesOf converts and charges the events of a page.
+func (c *call) changesOf(ctx context.Context, events []api.FeedEvent) ([]change, error) {
+	all, size := make([]change, len(events)), 0
 	for i := range events {
 		all[i] = changeOf(&events[i])
 		c.observe(events[i].Time)
+		size += len(events[i].Doc.Body) + len(events[i].Was.Body)
 	}
-	return all
+	return all, c.holdPage(ctx, size)
 }
 
 type changePage struct {
@@ -89,5 +91,6 @@ func readChanges(ctx context.Context, c *call, in *changesRequest) (*changePage,
 	}
 	c.cost = page.Cost
 	c.observe(page.Time)
-	return &changePage{c.changesOf(page.Events), page.Until, page.More}, nil
+	changes, err := c.changesOf(ctx, page.Events)
+	return &changePage{changes, page.Until, page.More}, err
 }

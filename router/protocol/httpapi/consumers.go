@@ -134,7 +134,8 @@ func consume(ctx context.Context, c *call, in *consumeRequest) (*consumePage, er
 	if e != nil {
 		return nil, e
 	}
-	return &consumePage{c.changesOf(page.Events), page.Receipt}, nil
+	changes, err := c.changesOf(ctx, page.Events)
+	return &consumePage{changes, page.Receipt}, err
 }
 
 type deadLettersRequest struct {

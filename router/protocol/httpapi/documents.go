@@ -106,7 +106,7 @@ func getDocument(ctx context.Context, c *call, in *getRequest) (*document, error
 		c.status = http.StatusNotModified
 		return nil, nil
 	}
-	return d, c.hold(ctx, 3*len(d.Body)) // with its JSON
+	return d, c.holdPage(ctx, len(d.Body))
 }
 
 func (a *atDocument) subject() router.Subject {
@@ -286,12 +286,14 @@ func getHistory(ctx context.Context, c *call, in *historyRequest) (*historyPage,
 	}
 	c.cost = reply.Cost
 	page := &historyPage{Versions: []documentVersion{}, More: reply.More}
+	size := 0
 	for i := range reply.Versions {
 		d := &reply.Versions[i]
 		c.observe(d.UpdatedAt)
 		page.Versions = append(page.Versions, documentVersion{Version: d.Version, Time: timestamp(d.UpdatedAt), Document: existing(d)})
+		size += len(d.Body)
 	}
-	return page, nil
+	return page, c.holdPage(ctx, size)
 }
 
 // existing returns nil for a version that is a delete, or that is not there.

@@ -125,3 +125,44 @@ func TestRequestsAreTraced(t *testing.T) {
 		t.Errorf("%+v", spans)
 	}
 }
+
+func TestTransactionsAndPagesAreCharged(t *testing.T) {
+	s := withLargeCollection(t)
+	budget := &s.o.Engine.Memory
+	const read = `{"collection":"large","find":{}},{"collection":"c","get":{"id":"a"}}`
+	for range 8 {
+		post(t.Context(), s, "collections/large/update", `{"filter":{"_id":"0"},"update":{"$inc":{"u":1}}}`)
+	}
+	for name, r := range map[string][3]string{
+		"reads":   {http.MethodPost, "transactions", `{"operations":[` + read + `]}`},
+		"writes":  {http.MethodPost, "transactions", `{"operations":[` + read + `,{"collection":"c","delete":{"id":"b"}}]}`},
+		"history": {http.MethodGet, "collections/large/history/0"},
+		"changes": {http.MethodGet, "changes?collection=large&after=" + fmt.Sprint(createdAt(s, "large"))},
+	} {
+		send := func() *httptest.ResponseRecorder {
+			req := httptest.NewRequestWithContext(t.Context(), r[0], "http://localhost/v1/"+r[1], strings.NewReader(r[2]))
+			req.Header.Set("Content-Type", jsonType)
+			w := httptest.NewRecorder()
+			s.ServeHTTP(w, req)
+			return w
+		}
+		budget.Results, budget.LargeResults = memory.NewPool(0), memory.NewPool(0)
+		if w := send(); w.Code != http.StatusTooManyRequests {
+			t.Errorf("%s without memory: %d %.200s", name, w.Code, w.Body)
+		}
+		budget.Results, budget.LargeResults = memory.NewPool(2*mediumResult), memory.NewPool(largestResult)
+		w := send()
+		var body struct {
+			Results []struct{ Documents []any }
+		}
+		err := json.Unmarshal(w.Body.Bytes(), &body)
+		if w.Code != http.StatusOK || err != nil || r[0] == http.MethodPost && len(body.Results[0].Documents) != largeDocuments {
+			t.Errorf("%s: %d %.200s, %v", name, w.Code, w.Body, err)
+		}
+	}
+}
+
+func createdAt(s *Server, collection string) uint64 {
+	c, _ := s.o.Engine.Opts.Placement.View().Collection(collection)
+	return c.CreatedAt
+}

@@ -80,7 +80,7 @@ func (s *liveSocket) receive(ctx context.Context) error {
 	for {
 		_, text, err := s.ws.Read(reading)
 		if err != nil {
-			return err
+			return badRequest("the socket has ended: %v", err) // not a fault of the node, which it would log
 		}
 		m, err := decodeLiveMessage(text)
 		switch {

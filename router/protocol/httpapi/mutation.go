@@ -46,29 +46,35 @@ func mutation[In mutationRequest, Out any](pattern, id, summary string, handle f
 		if err != nil {
 			return err
 		}
-		if (*in).writes() {
-			return c.server.write(ctx, func(ctx context.Context) error {
-				return c.mutate(ctx, (*in).idempotencyKey(), func() ([]byte, error) { return encode(handle(ctx, c, in)) })
-			})
+		withoutKey := func(ctx context.Context) (err error) {
+			c.attempt, err = c.session.NewAttempt(ctx, engine.Idempotency{Collection: c.r.PathValue("collection")})
+			if err != nil {
+				return err
+			}
+			out, err := handle(ctx, c, in)
+			return respond(c, out, err)
 		}
-		c.attempt, err = c.session.NewAttempt(ctx, engine.Idempotency{Collection: c.r.PathValue("collection")})
-		if err != nil {
-			return err
+		key := (*in).idempotencyKey()
+		switch {
+		case !(*in).writes():
+			c.fingerprint = nil // a read records no response
+			return withoutKey(ctx)
+		case key == "":
+			return c.server.write(ctx, withoutKey)
 		}
-		out, err := handle(ctx, c, in)
-		return respond(c, out, err)
+		return c.server.write(ctx, func(ctx context.Context) error {
+			return c.mutate(ctx, key, func() ([]byte, error) { return encode(handle(ctx, c, in)) })
+		})
 	}
 	return r
 }
 
-// mutate runs a handler unless an earlier attempt has finished, and writes the response.
+// mutate runs a handler unless an earlier attempt under the key has finished, and writes the response.
 func (c *call) mutate(ctx context.Context, key string, handle func() ([]byte, error)) (err error) {
-	request := engine.Idempotency{Key: key, Collection: c.r.PathValue("collection")}
 	if len(key) > maxKeyBytes {
 		return badRequest("%s has more than %d bytes", keyHeader, maxKeyBytes)
-	} else if key != "" {
-		request.Fingerprint = c.fingerprint.Sum(nil)
 	}
+	request := engine.Idempotency{Key: key, Fingerprint: c.fingerprint.Sum(nil), Collection: c.r.PathValue("collection")}
 	if c.attempt, err = c.session.NewAttempt(ctx, request); err != nil {
 		return err
 	}
@@ -77,7 +83,7 @@ func (c *call) mutate(ctx context.Context, key string, handle func() ([]byte, er
 		return c.replay()
 	}
 	body, err := handle()
-	if key != "" && c.attempt.Response == nil && !c.unfinished && isFinal(err) {
+	if c.attempt.Response == nil && !c.unfinished && isFinal(err) {
 		// A retry after a lost success finds it by the request ID. But a rejection must not be reported
 		// while a concurrent attempt may still succeed.
 		if lost := c.attempt.Finish(ctx, c.recorded(body, err)); lost != nil && err != nil {

@@ -2,7 +2,9 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"io"
 	"net/http"
 	"time"
 
@@ -65,29 +67,48 @@ func (c *call) trimResult() {
 	c.largeResult -= spare
 }
 
-// documentList is a response whose first member is an array of documents.
-type documentList interface {
-	// split returns the documents, and the response with an empty array.
-	split() (count int, appendJSON func(dst []byte, i int) []byte, rest any)
+// holdPage charges a page whose documents have so many bytes, and its JSON, which is encoded whole.
+func (c *call) holdPage(ctx context.Context, bytes int) error { return c.hold(ctx, 3*bytes) }
+
+// streamed is a response that can be encoded document by document.
+type streamed interface {
+	stream(w *pieceWriter)
 }
 
-func (p *findPage) split() (int, func([]byte, int) []byte, any) {
+func (p *findPage) stream(w *pieceWriter) {
 	rest := *p
 	rest.Documents = []found{}
-	return len(p.Documents), func(dst []byte, i int) []byte { return p.Documents[i].appendJSON(dst) }, &rest
+	w.object(&rest, len(p.Documents), func(i int) { w.buf = p.Documents[i].appendJSON(w.buf) })
 }
 
-func (r *aggregateResult) split() (int, func([]byte, int) []byte, any) {
+func (r *aggregateResult) stream(w *pieceWriter) {
 	rest := *r
 	rest.Documents = []object{}
-	return len(r.Documents), func(dst []byte, i int) []byte { return doc.Form2.AppendJSON(dst, doc.Raw(r.Documents[i])) }, &rest
+	w.object(&rest, len(r.Documents), func(i int) { w.buf = doc.Form2.AppendJSON(w.buf, doc.Raw(r.Documents[i])) })
+}
+
+func (t *transactionResult) stream(w *pieceWriter) {
+	w.object(&transactionResult{Results: []*result{}}, len(t.Results), func(i int) {
+		r := t.Results[i]
+		if len(r.Documents) == 0 {
+			w.buf = append(w.buf, w.marshal(r)...)
+			return
+		}
+		w.object(&result{Documents: []found{}}, len(r.Documents), func(j int) { w.buf = r.Documents[j].appendJSON(w.buf) })
+	})
 }
 
 // respond writes the results of a handler as the response, unless it has failed.
 func respond[Out any](c *call, out *Out, err error) error {
 	c.trimResult()
-	if list, ok := any(out).(documentList); ok && err == nil && c.result+c.largeResult > 0 {
-		return c.streamList(list)
+	if large, ok := any(out).(streamed); ok && err == nil && c.result+c.largeResult > 0 {
+		_ = http.NewResponseController(c.w).SetWriteDeadline(time.Now().Add(transferTime))
+		c.writeHeader(jsonType)
+		w := &pieceWriter{to: c.w}
+		large.stream(w)
+		w.buf = append(w.buf, '\n')
+		w.flush()
+		return w.err
 	}
 	body, err := encode(out, err)
 	if err == nil {
@@ -96,30 +117,39 @@ func respond[Out any](c *call, out *Out, err error) error {
 	return err
 }
 
-// streamList writes a response in pieces.
-func (c *call) streamList(list documentList) error {
-	count, appendJSON, rest := list.split()
-	text, err := marshal(rest)
-	if err != nil {
-		return err
-	}
+// pieceWriter writes a response in pieces. After an error it writes nothing.
+type pieceWriter struct {
+	to  io.Writer
+	buf []byte
+	err error
+}
+
+// object writes an object whose first array is empty, with elements in that array.
+func (w *pieceWriter) object(empty any, count int, writeElement func(i int)) {
+	text := w.marshal(empty)
 	inside := bytes.IndexByte(text, '[') + 1
-	_ = http.NewResponseController(c.w).SetWriteDeadline(time.Now().Add(transferTime))
-	c.writeHeader(jsonType)
-	piece := bytes.Clone(text[:inside])
-	for i := range count {
+	w.buf = append(w.buf, text[:inside]...)
+	for i := 0; i < count && w.err == nil; i++ {
 		if i > 0 {
-			piece = append(piece, ',')
+			w.buf = append(w.buf, ',')
 		}
-		piece = appendJSON(piece, i)
-		if len(piece) < pieceBytes {
-			continue
+		writeElement(i)
+		if len(w.buf) >= pieceBytes {
+			w.flush()
 		}
-		if _, err := c.w.Write(piece); err != nil {
-			return err
-		}
-		piece = piece[:0]
 	}
-	_, err = c.w.Write(append(piece, text[inside:]...))
-	return err
+	w.buf = append(w.buf, text[inside:]...)
+}
+
+func (w *pieceWriter) marshal(v any) []byte {
+	text, err := marshal(v)
+	w.err = cmp.Or(w.err, err)
+	return bytes.TrimSuffix(text, []byte("\n"))
+}
+
+func (w *pieceWriter) flush() {
+	if w.err == nil {
+		_, w.err = w.to.Write(w.buf)
+	}
+	w.buf = w.buf[:0]
 }

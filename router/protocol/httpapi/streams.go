@@ -115,9 +115,11 @@ func (in *readEventsRequest) read(ctx context.Context, c *call, req api.ReadEven
 		return nil, e
 	}
 	out := &eventPage{Events: []streamEvent{}, Cursor: page.Next, More: page.More}
+	size := 0
 	for _, e := range page.Events {
+		size += len(e.Data) + len(e.Metadata)
 		c.observe(e.Time)
 		out.Events = append(out.Events, streamEvent{e.Stream, e.Version, e.Type, e.Data, e.Metadata, timestamp(e.Time), e.Position})
 	}
-	return out, nil
+	return out, c.holdPage(ctx, size)
 }

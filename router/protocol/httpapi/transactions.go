@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -57,17 +58,31 @@ func runTransaction(ctx context.Context, c *call, in *transactionRequest) (*tran
 	return transact(ctx, c, func(ctx context.Context, tx *session.Tx) (*transactionResult, error) {
 		out, size := &transactionResult{}, 0
 		for i := range in.Operations {
-			r, err := in.Operations[i].run(ctx, c, tx, i)
+			charge := func(ctx context.Context, bytes int) error { return c.holdResults(ctx, size+bytes) }
+			r, err := in.Operations[i].run(ctx, c, tx, i, charge)
 			if err != nil {
 				return nil, c.inOperation(i, err)
 			}
-			if size += r.size(); size > maxResultBytes {
-				return nil, api.Refuse(api.CodeQueryTooLarge, "the results have more than %d MiB (read fewer documents or fields)", maxResultBytes>>20)
+			size += r.size()
+			if err := c.holdResults(ctx, size); err != nil {
+				return nil, err
 			}
 			out.Results = append(out.Results, r)
 		}
 		return out, nil
 	})
+}
+
+// holdResults charges the results of a transaction that have grown to so many bytes.
+func (c *call) holdResults(ctx context.Context, bytes int) error {
+	switch {
+	case bytes > maxResultBytes:
+		return api.Refuse(api.CodeQueryTooLarge, "the results have more than %d MiB (read fewer documents or fields)", maxResultBytes>>20)
+	case c.fingerprint != nil && bytes > 4*engine.MaxResultBytes: // its JSON has more than a quarter of that
+		return api.Refuse(api.CodeQueryTooLarge,
+			"the response has more than 1 MiB, which cannot be kept for an idempotency key (return fewer documents or fields)")
+	}
+	return c.hold(ctx, bytes)
 }
 
 // size returns the bytes of the documents in a result.
@@ -81,7 +96,7 @@ func (r *result) size() (n int) {
 	return n
 }
 
-func (o *operation) run(ctx context.Context, c *call, tx *session.Tx, index int) (*result, error) {
+func (o *operation) run(ctx context.Context, c *call, tx *session.Tx, index int, charge engine.Charge) (*result, error) {
 	name := string(o.Collection)
 	switch {
 	case o.Get != nil:
@@ -91,7 +106,7 @@ func (o *operation) run(ctx context.Context, c *call, tx *session.Tx, index int)
 		}
 		return &result{Document: &found{doc: d}}, err
 	case o.Find != nil:
-		docs, err := findIn(ctx, tx, name, o.Find.findRequest())
+		docs, err := findIn(ctx, tx, name, o.Find.findRequest(), charge)
 		return &result{Documents: docs}, err
 	case o.Count != nil:
 		req := o.Count.request(o.Count.Filter)
@@ -117,8 +132,8 @@ func (o *operation) run(ctx context.Context, c *call, tx *session.Tx, index int)
 	return &result{ID: documentID(item.ID)}, err
 }
 
-// findIn returns all documents of a query in a transaction, or stops after maxResultBytes.
-func findIn(ctx context.Context, tx *session.Tx, collection string, req api.FindRequest) ([]found, error) {
+// findIn returns all documents of a query in a transaction.
+func findIn(ctx context.Context, tx *session.Tx, collection string, req api.FindRequest, charge engine.Charge) ([]found, error) {
 	req.Collection = collection
 	cur, err := tx.Find(ctx, req)
 	if err != nil {
@@ -126,18 +141,21 @@ func findIn(ctx context.Context, tx *session.Tx, collection string, req api.Find
 	}
 	defer cur.Close()
 	docs := []found{}
-	for size := 0; size <= maxResultBytes; {
+	for size := 0; ; {
 		d, err := cur.Next(ctx)
 		if d == nil {
 			return docs, err
 		}
 		docs, size = append(docs, found{d, doc.Raw(req.Fields).Len() > 0}), size+len(d.Body)
+		if err := charge(ctx, size); err != nil {
+			return nil, err
+		}
 	}
-	return docs, nil
 }
 
 func (r *requirement) check(ctx context.Context, tx *session.Tx, collection string) error {
-	docs, err := findIn(ctx, tx, collection, api.FindRequest{Filter: r.Filter, Limit: 1})
+	free := func(context.Context, int) error { return nil } // the document is not returned
+	docs, err := findIn(ctx, tx, collection, api.FindRequest{Filter: r.Filter, Limit: 1}, free)
 	switch {
 	case err != nil:
 		return err
