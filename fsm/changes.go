@@ -259,6 +259,17 @@ type ChangesQuery struct {
 	MaxBytes int            // of IDs and bodies, those before included; a single change may have more; 0: 4 MiB
 	NoBody   bool
 	Before   bool // also the documents as they were before
+	// Admit is called with the size of a document before it is copied. An error ends the read. It may be nil.
+	Admit func(bytes int) error
+}
+
+func (q *ChangesQuery) copyOf(body []byte) ([]byte, error) {
+	if q.Admit != nil {
+		if err := q.Admit(len(body)); err != nil {
+			return nil, err
+		}
+	}
+	return bytes.Clone(body), nil
 }
 
 // asks says whether a collection's changes are asked for.
@@ -353,7 +364,9 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 		}
 		d := api.Document{ID: at.ID, Version: row.Version, CreatedAt: uint64(row.Created), UpdatedAt: uint64(row.Updated), Deleted: row.Deleted}
 		if !q.NoBody && !row.Deleted {
-			d.Body = bytes.Clone(row.Body)
+			if d.Body, err = q.copyOf(row.Body); err != nil {
+				return nil, err
+			}
 		}
 		change := Change{ChangePosition: *at, Document: d}
 		if change.Provenance, err = txn.DecodeProvenance(row.Provenance); err != nil {
@@ -367,7 +380,9 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 			if there && !was.Deleted {
 				change.Before = api.Document{ID: at.ID, Version: was.Version, CreatedAt: uint64(was.Created), UpdatedAt: uint64(was.Updated)}
 				if !q.NoBody {
-					change.Before.Body = bytes.Clone(was.Body)
+					if change.Before.Body, err = q.copyOf(was.Body); err != nil {
+						return nil, err
+					}
 				}
 			} else if !there && change.Provenance.Kind > txn.Inserted { // it was erased
 				change.Before = api.Document{ID: at.ID, Version: row.Version - 1, CreatedAt: uint64(row.Created)}

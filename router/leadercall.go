@@ -4,7 +4,9 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/memory"
 )
 
 // PeerMessage is a request or response between nodes that is not a message of the client protocol.
@@ -60,7 +62,9 @@ func newCall[M, A any, Q interface {
 		if e != nil {
 			return nil, e
 		}
-		a, err := run(ctx, g, q)
+		share := &memory.Share{Pool: r.Memory.Documents} // this node reads one group for the request
+		defer share.Release()
+		a, err := run(headroom.WithGate(ctx, share), g, q)
 		if err == nil {
 			body, err = encodeAny(a)
 		}

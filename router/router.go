@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/trace"
 	"github.com/impossibledb/idb/client/workers"
+	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/router/running"
@@ -148,6 +149,13 @@ func (r *Router) Close() {
 	r.mu.Unlock()
 	r.bg.Wait()
 	r.Workers.Close()
+}
+
+// WithShare makes the reads of a request charge their large documents. The caller releases the share when the
+// response has left.
+func (r *Router) WithShare(ctx context.Context) (context.Context, *memory.Share) {
+	share := &memory.Share{Pool: r.Memory.Documents, Groups: len(r.Opts.Placement.View().Groups)}
+	return headroom.WithGate(ctx, share), share
 }
 
 // BeginTrace begins the span of a client's request, and adds it to the context. The span is nil if the request is

@@ -27,6 +27,7 @@ var floors = map[string]int{
 	"fsm/cow":       0,
 	"fsm/crypt":     0,
 	"fsm/field":     0,
+	"fsm/headroom":  0,
 	"fsm/mutant":    0,
 	"fsm/testutil":  0,
 	"fsm/vfs":       0,

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"weak"
+
+	"github.com/impossibledb/idb/fsm/headroom"
 )
 
 // Limits of parsed queries, in bytes. A parsed query can be a hundred times as large as its text.
@@ -88,6 +90,9 @@ var parsedQueries = parsedPool{free: maxAllParsed}
 
 // charge reports whether the bytes fit. With overdraw they always do.
 func (p *parsedPool) charge(owner *allowance, bytes int, overdraw bool) bool {
+	if !overdraw && !headroom.Has(int64(bytes)) {
+		return false
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if bytes > p.free {

@@ -2,19 +2,22 @@ package scan
 
 import (
 	"cmp"
+	"context"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/headroom"
 )
 
 // slabBytes is how much memory a chunk allocates for bodies at a time.
 const slabBytes = 64 << 10
 
 // Chunk reads the next documents of the span in ID order. The page has a Cursor of one byte if more follow.
-func (q *Span) Chunk(s fsm.Snapshot) (*api.ScanPage, error) {
+func (q *Span) Chunk(ctx context.Context, s fsm.Snapshot) (*api.ScanPage, error) {
 	page := &api.ScanPage{Time: uint64(q.At)}
 	limit, maxBytes, size := cmp.Or(q.Limit, 1000), cmp.Or(q.MaxBytes, defaultBytes), 0
 	var slab []byte
+	var denied error
 	err := s.Iterate(0, q.After, q.Reverse, func(d api.Document) bool {
 		if len(page.Docs) == limit || size >= maxBytes {
 			page.Cursor = []byte{1}
@@ -22,6 +25,10 @@ func (q *Span) Chunk(s fsm.Snapshot) (*api.ScanPage, error) {
 		}
 		if q.NoBody {
 			d.Body = nil
+		}
+		denied = headroom.Admit(ctx, len(d.Body))
+		if denied != nil {
+			return false
 		}
 		if n := len(d.Body); n > 0 {
 			if n > cap(slab)-len(slab) {
@@ -35,5 +42,5 @@ func (q *Span) Chunk(s fsm.Snapshot) (*api.ScanPage, error) {
 		return true
 	})
 	page.Cost = api.Cost{Groups: 1, Keys: s.Cost().Rows, Docs: uint64(len(page.Docs)), Bytes: uint64(size), ReadVersion: uint64(q.At)}
-	return page, err
+	return page, cmp.Or(err, denied)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/fsm/query"
@@ -138,6 +139,10 @@ func (x *execution) run(ctx context.Context) (err error) {
 
 // push passes a document to the operators, and reports whether the source may continue.
 func (x *execution) push(ctx context.Context, d *api.Document) bool {
+	x.err = headroom.Admit(ctx, len(d.Body))
+	if x.err != nil {
+		return false
+	}
 	x.row.Document = *d
 	x.err = x.chain.push(ctx, &x.row)
 	return x.err == nil

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/headroom"
 )
 
 // Limits of what cursors hold. Each needs its current posting, however many positions that has.
@@ -32,7 +33,7 @@ func (m *searchMemory) grow(bytes int) {
 	switch {
 	case m.bytes > maxSearchBytes:
 		m.err = api.Refuse(api.CodeQueryTooLarge, "the search needs more than %d MiB for the entries of its terms (use fewer terms)", maxSearchBytes>>20)
-	case shared > 0 && all > maxAllSearchBytes:
+	case shared > 0 && (all > maxAllSearchBytes || all > maxAllSearchBytes/16 && !headroom.Has(int64(shared))):
 		m.err = api.Refuse(api.CodeOverloaded, "other searches use the node's memory for index entries (retry)")
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -48,7 +49,21 @@ func (s *Session) Aggregate(ctx context.Context, req *api.AggregateRequest, send
 			cur.owner = s.caller
 			defer cur.Close()
 			page := func(part []api.Document) *api.AggregatePage { return &api.AggregatePage{Results: bodies(part)} }
-			part, err := cur.sendParts(ctx, func(part []api.Document) error { return send(page(part)) })
+			admit := func(part []api.Document) (err error) { // a stage may have made a document large
+				for i := 0; i < len(part) && err == nil; i++ {
+					err = headroom.Await(ctx, len(part[i].Body))
+				}
+				return err
+			}
+			part, err := cur.sendParts(ctx, func(part []api.Document) error {
+				if err := admit(part); err != nil {
+					return err
+				}
+				return send(page(part))
+			})
+			if err == nil {
+				err = admit(part)
+			}
 			last = page(part)
 			last.Time, last.Stages = cur.Time(), cur.Explain().Stages
 			return err

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"sync"
+
+	"github.com/impossibledb/idb/fsm/headroom"
 )
 
 // Budget is the memory that requests may use on a node. It is divided, so that one kind of work cannot
@@ -18,8 +20,12 @@ type Budget struct {
 	Writes       *Pool // documents that writes return
 	Reads        *Pool // documents that gets return
 
+	// Documents are the large ones that scans, finds and feeds hold; see Share. Its waits are bounded in time.
+	Documents *Pool
+
 	// No request waits for these.
 	Pages        *Pool // what scans and finds gather for one response
+	Batches      *Pool // responses of MongoDB's cursors
 	Results      *Pool // results of HTTP requests, while they are small or wait for LargeResults
 	Operators    *Pool // what sorts, groups, joins and other stages hold
 	Transactions *Pool // what open transactions keep between requests
@@ -35,7 +41,8 @@ func NewBudget(responseBytes int64) Budget {
 		Messages: NewPool(256 << 20), Writes: NewPool(responseBytes), Reads: NewPool(responseBytes),
 		Pages: NewPool(4 * responseBytes), Operators: NewPool(256 << 20), Transactions: NewPool(256 << 20),
 		Live: NewPool(512 << 20), LiveBaselines: NewPool(128 << 20), LivePatches: NewPool(320 << 20),
-		Results: NewPool(192 << 20), LargeResults: NewPool(256 << 20),
+		Results: NewPool(192 << 20), LargeResults: NewPool(256 << 20), Batches: NewPool(256 << 20),
+		Documents: NewPool(min(headroom.Limit()/3, 8<<30)),
 	}
 }
 
@@ -63,17 +70,27 @@ func (p *Pool) Usage() (bytes int64, waiters int) {
 	return p.size - p.free, len(p.waiters)
 }
 
-// Try charges bytes if they are free and no request waits.
+// Try charges bytes if they are free and no request waits. Beyond a sixteenth of the pool, the heap must have room too.
 func (p *Pool) Try(bytes int64) bool { return p.try(bytes, 0) }
 
 func (p *Pool) try(bytes, overdraft int64) bool {
+	used, ok := p.take(bytes, overdraft)
+	if ok && used > p.size/16 && !headroom.Has(bytes) {
+		p.Release(bytes)
+		return false
+	}
+	return ok
+}
+
+// take is try without regard to the heap. It also returns the pool's charge.
+func (p *Pool) take(bytes, overdraft int64) (used int64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.waiters) > 0 || p.free+overdraft < bytes {
-		return false
+		return 0, false
 	}
 	p.free -= bytes
-	return true
+	return p.size - p.free, true
 }
 
 // Grant charges as much of want as is free, but least in any case, and returns the charge.
@@ -88,7 +105,7 @@ func (p *Pool) Grant(want, least int64) int64 {
 // Wait charges bytes as soon as they are free. It returns false if ctx ends first. The caller must hold
 // nothing of this pool.
 func (p *Pool) Wait(ctx context.Context, bytes int64) bool {
-	if p.Try(bytes) {
+	if _, ok := p.take(bytes, 0); ok {
 		return true
 	}
 	w := &waiter{bytes, make(chan struct{})}

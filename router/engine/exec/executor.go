@@ -89,7 +89,7 @@ func serveChunk(ctx context.Context, g router.Group, q *scan.Span) (*api.ScanPag
 		return nil, err
 	}
 	defer s.Close()
-	return q.Chunk(s)
+	return q.Chunk(ctx, s)
 }
 
 func serveCount(ctx context.Context, g router.Group, q *countRequest) (*api.CountReply, error) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
@@ -212,13 +213,23 @@ func (f *findExecution) readSnapshot(ctx context.Context, template *scan.Request
 
 // readShard runs a request at the group's leader, or for a stale read at a replica nearby.
 func (f *findExecution) readShard(ctx context.Context, q *findRequest) (*scan.Result, *api.Error) {
-	if f.level == api.LevelStale || f.want.AtTime != 0 && f.view.Stretched() {
-		if res, ok := f.r.findNearby(ctx, f.view, q); ok { // otherwise the leader reports the error
-			return res, nil
+	read := func() (*scan.Result, *api.Error) {
+		if f.level == api.LevelStale || f.want.AtTime != 0 && f.view.Stretched() {
+			if res, ok := f.r.findNearby(ctx, f.view, q); ok { // otherwise the leader reports the error
+				return res, nil
+			}
 		}
+		return f.r.finds.Do(ctx, f.view, router.Subject{Collection: f.want.Collection}, q)
 	}
-	res, e := f.r.finds.Do(ctx, f.view, router.Subject{Collection: f.want.Collection}, q)
+	res, e := headroom.Read(ctx, read, largestMatch)
 	return res, f.describe(ctx, q.Group, e)
+}
+
+func largestMatch(res *scan.Result) (bytes int) {
+	for i := range res.Matches {
+		bytes = max(bytes, len(res.Matches[i].Doc.Body))
+	}
+	return bytes
 }
 
 // mergeResult advances a cursor by its result, and merges that into all.

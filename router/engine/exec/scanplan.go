@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
@@ -243,16 +244,26 @@ func (s *scanExecution) readChunk(ctx context.Context, q *scan.Span) (c chunk) {
 		}
 	}()
 	if local, ok := s.r.localSnapshot(q, footprint(q)); ok {
-		if page, err := q.Chunk(local); err == nil { // otherwise the leader reports the error
+		if page, err := q.Chunk(ctx, local); err == nil { // otherwise the leader reports the error
 			c.page = page
 		}
 		local.Close()
 	}
 	if c.page == nil {
-		c.page, c.err = s.r.chunks.Do(ctx, s.view, router.Subject{Collection: s.req.Collection}, q)
+		read := func() (*api.ScanPage, *api.Error) {
+			return s.r.chunks.Do(ctx, s.view, router.Subject{Collection: s.req.Collection}, q)
+		}
+		c.page, c.err = headroom.Read(ctx, read, largestOfPage)
 	}
 	if c.err == nil {
 		s.keys.Add(c.page.Cost.Keys)
 	}
 	return c
+}
+
+func largestOfPage(page *api.ScanPage) (bytes int) {
+	for i := range page.Docs {
+		bytes = max(bytes, len(page.Docs[i].Body))
+	}
+	return bytes
 }

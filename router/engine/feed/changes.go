@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/field"
+	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
@@ -192,7 +193,8 @@ func (r *Reader) groupChanges(ctx context.Context, v *placement.View, q *changes
 	r.Parallel(len(v.Groups), func(i int) {
 		one := *q
 		one.group, one.Partitions = v.Groups[i].ID, v.PartitionsOf(v.Groups[i].ID)
-		page, e := r.changes.Do(ctx, v, subj, &one)
+		read := func() (*changesResponse, *api.Error) { return r.changes.Do(ctx, v, subj, &one) }
+		page, e := headroom.Read(ctx, read, largestChange)
 		pages[i], errs[i] = (*fsm.ChangesPage)(page), e
 	})
 	if e := cmp.Or(errs...); e != nil {
@@ -250,6 +252,13 @@ func parseFeedFilter(raw []byte, now hlc.Timestamp) (*query.Filter, *api.Error) 
 	return f, nil
 }
 
+func largestChange(page *changesResponse) (bytes int) {
+	for i := range page.Changes {
+		bytes = max(bytes, len(page.Changes[i].Document.Body), len(page.Changes[i].Before.Body))
+	}
+	return bytes
+}
+
 // localChanges reads the changes of a group that this node leads.
 func localChanges(ctx context.Context, g router.Group, q *changesRequest) (*changesResponse, error) {
 	if q.filter == nil && len(q.match) > 0 {
@@ -258,7 +267,9 @@ func localChanges(ctx context.Context, g router.Group, q *changesRequest) (*chan
 			return nil, e
 		}
 	}
-	page, err := g.Changes(ctx, &q.ChangesQuery)
+	admitted := q.ChangesQuery
+	admitted.Admit = func(bytes int) error { return headroom.Admit(ctx, bytes) }
+	page, err := g.Changes(ctx, &admitted)
 	if err != nil {
 		return nil, err
 	}

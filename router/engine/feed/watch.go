@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/exec"
@@ -104,6 +105,9 @@ func (w *watch) page(ctx context.Context) (*Page, *api.Error) {
 		var b eventBatch
 		if b, page.More, e = w.next(ctx, from, end); e != nil {
 			return nil, e
+		}
+		if err := headroom.Await(ctx, b.Size()); err != nil { // a page is copied as a whole, like one document
+			return nil, w.r.ToReadError(err, w.subj)
 		}
 		from = b.Until
 		for i := range b.Events {

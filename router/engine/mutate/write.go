@@ -271,9 +271,12 @@ func (b *batch) send(ctx context.Context, id placement.GroupID, items []int, att
 		if reserved > 0 {
 			spare := reserved
 			for _, i := range some {
-				if size := int64(len(b.results[i].Doc)); size <= spare {
+				switch size := int64(len(b.results[i].Doc)); {
+				case size <= spare:
 					spare -= size
-				} else if !b.share.Use(size) {
+				case b.share.Use(size - spare):
+					spare = 0
+				case len(b.req.Items) > 1: // a single write has no way to say that it lacks its document
 					b.results[i].Doc = nil
 				}
 			}

@@ -163,8 +163,11 @@ func (s *Server) dispatch(c *call, res resource) error {
 	if route.streaming {
 		return s.stream(c, route)
 	}
+	ctx, share := s.o.Engine.WithShare(c.r.Context())
+	defer share.Release()
+	c.r = c.r.WithContext(ctx)
 	if s.o.Trace == nil {
-		return route.serve(c.r.Context(), c)
+		return route.serve(ctx, c)
 	}
 	return s.traced(c, route)
 }

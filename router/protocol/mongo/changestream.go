@@ -211,7 +211,7 @@ func (c *cursor) streamBatch(ctx context.Context, r *reply, name string, most in
 			if err := r.raw(d); err != nil {
 				return wordOf(err)
 			}
-			if n > 0 && len(r.b)-start > maxBatchBytes {
+			if n > 0 && !r.fits(len(r.b)-start) {
 				c.waiting = append([]byte(nil), r.b[at:]...)
 				r.undo(before)
 				break

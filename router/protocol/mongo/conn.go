@@ -278,7 +278,10 @@ func (c *conn) answer(m *message, bad error, size int) (more bool, err error) {
 	defer c.s.inFlight.Add(-1)
 	start := time.Now()
 	id := c.s.ids.Add(1)
-	r := &reply{b: c.out.b[:0], open: c.out.open[:0]}
+	ctx, share := c.s.o.Engine.WithShare(c.ctx)
+	defer share.Release()
+	r := &reply{b: c.out.b[:0], open: c.out.open[:0], pool: c.s.o.Engine.Memory.Batches}
+	defer r.release()
 	if m.old {
 		r.b = appendHead(r.b, id, m.id, opReply)
 		r.b = append(r.b, 8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0) // flags, no cursor, from 0, one document
@@ -290,7 +293,7 @@ func (c *conn) answer(m *message, bad error, size int) (more bool, err error) {
 	r.begin()
 	name, code, more := "unknown", int32(0), false
 	if bad == nil {
-		name, more, bad = c.s.run(c.ctx, c, m, r)
+		name, more, bad = c.s.run(ctx, c, m, r)
 	}
 	if errors.Is(bad, errCloses) {
 		return false, bad

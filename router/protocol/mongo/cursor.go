@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
+	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -95,7 +96,7 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 			if err := r.raw(d); err != nil {
 				return wordOf(err)
 			}
-			if n > 0 && len(r.b)-start > maxBatchBytes {
+			if n > 0 && !r.fits(len(r.b)-start) {
 				c.waiting, c.buffer, c.full = slices.Clone(r.b[at:]), len(r.b)-at, true
 				r.undo(before)
 				break
@@ -103,7 +104,7 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 		} else {
 			size, before := int(binary.LittleEndian.Uint32(c.waiting)), r.mark()
 			r.name(0x03, itoa(n))
-			if c.full = n > 0 && len(r.b)-start+size > maxBatchBytes; c.full {
+			if c.full = n > 0 && !r.fits(len(r.b)-start+size); c.full {
 				r.undo(before)
 				break
 			}
@@ -130,7 +131,7 @@ func (c *cursor) next(ctx context.Context) (doc.Raw, error) {
 		return nil, err
 	}
 	c.run.Gave(1)
-	return d, checkResult(d)
+	return d, cmp.Or(checkResult(d), headroom.Await(ctx, len(d)))
 }
 
 // checkResult rejects a document that no reply can hold, before it is encoded: its BSON may be ten times as large.
@@ -202,9 +203,10 @@ func (cs *cursors) restLocked(c *cursor) error {
 	cs.countLocked(c, false)
 	for cs.bytes > cs.room && cs.relieveLocked() {
 	}
-	if cs.bytes > cs.room && c.bytes > max(before, smallCursor) {
+	if c.bytes > max(before, smallCursor) && (cs.bytes > cs.room || cs.bytes > cs.room/4 && !headroom.Has(0)) {
+		held := min(cs.bytes, cs.room)
 		cs.forgetLocked(c)
-		return refuse(codeMemoryLimit, "the open cursors of this node hold more than %d MiB (close unused cursors, or read them to the end)", cs.room>>20)
+		return refuse(codeMemoryLimit, "the open cursors of this node hold more than %d MiB (close unused cursors, or read them to the end)", held>>20)
 	}
 	return nil
 }
@@ -338,6 +340,9 @@ func (c *call) answer(ctx context.Context, r *reply, ns string, from pipeline.So
 		cur.tail, cur.limit = t, 0
 	} else if c.of == "find" {
 		cur.left, cur.plain = c.number("limit"), cur.txn == nil && cur.limit == 0
+	}
+	if single {
+		r.pool = nil // a smaller batch would lack documents
 	}
 	r.document("cursor")
 	if err := cur.batch(ctx, r, "firstBatch", most); err != nil {

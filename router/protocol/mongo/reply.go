@@ -7,6 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/memory"
 )
 
 // reply is an answer, written as BSON while the command runs. Drivers of typed
@@ -14,6 +15,29 @@ import (
 type reply struct {
 	b    []byte
 	open []int // where the lengths of the open documents are
+
+	pool    *memory.Pool // nil: a batch is not charged
+	granted int64        // of the pool
+}
+
+// smallBatch is the size up to which a batch is not charged.
+const smallBatch = 256 << 10
+
+// fits reports whether a batch may have a size. While the node is short of memory, batches get smaller.
+func (r *reply) fits(bytes int) bool {
+	if bytes <= smallBatch || r.pool == nil {
+		return bytes <= maxBatchBytes
+	}
+	if r.granted == 0 {
+		r.granted = r.pool.Grant(maxBatchBytes, smallBatch)
+	}
+	return int64(bytes) <= r.granted
+}
+
+func (r *reply) release() {
+	if r.granted > 0 {
+		r.pool.Release(r.granted)
+	}
 }
 
 // begin starts the answer itself.

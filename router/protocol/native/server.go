@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/memory"
 )
 
 // Server is the wire.Handler of a node.
@@ -73,6 +74,11 @@ func (r *Server) ServeWire(ctx context.Context, req *wire.Request, resp *wire.Re
 	if req.Kind == api.KindLive && req.Conn != nil && req.Conn.Version == 1 {
 		_ = resp.Fail(api.Refuse(api.CodeUnsupported, "live queries need protocol 2"))
 		return
+	}
+	if req.Kind != api.KindGet && req.Kind != api.KindWrite { // these have pools of their own
+		var share *memory.Share
+		ctx, share = r.WithShare(ctx)
+		defer share.Release()
 	}
 	send := func(part api.Message) error { return resp.SendMessage(part) }
 	message, err := r.serve(r.WithLocality(ctx, req.Conn), r.session(req.Conn), req.Kind, req.Body, send)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/impossibledb/idb/fsm/headroom"
 )
 
 // maxIdle is how long an unused instance is kept, if other calls end in that time.
@@ -59,6 +61,10 @@ func (p *pool) put(in *instance, now time.Time) {
 
 // reserve charges an instance for more memory. It discards idle instances if necessary.
 func (p *pool) reserve(in *instance, bytes int) error {
+	const smallInstance = 16 << 20
+	if in.reservedBytes+bytes > smallInstance && !headroom.Has(int64(bytes)) {
+		return errorf(Busy, "the node has no memory for a large plugin instance (retry later)")
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.freeBytes < bytes {

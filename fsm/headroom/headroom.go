@@ -1,0 +1,54 @@
+// Package headroom tells whether the Go heap has room for a large allocation.
+//
+// Each kind of work has a memory budget of its own, and together they exceed what a small node has. So a budget
+// also asks this package before it grants much. Without a Go memory limit there is always room.
+//
+// A Gate passes one of those budgets, that of large documents, from a request to the storage that it reads.
+package headroom
+
+import (
+	"math"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"sync"
+	"time"
+)
+
+const (
+	// livePercent is the part of the Go memory limit that live objects may take. The rest is for garbage, and for
+	// the requests that are small or have waited for their budget.
+	livePercent = 70
+	// collectEvery is the least time between two collections that Has starts.
+	collectEvery = time.Second
+)
+
+var (
+	mu        sync.Mutex
+	collected time.Time // guarded by mu; when Has last started a collection
+)
+
+// Has reports whether the heap can grow by some bytes. It may run the garbage collector before it says no, because
+// the size of the live heap is that of the last collection.
+func Has(bytes int64) bool {
+	if fits(bytes) {
+		return true
+	}
+	mu.Lock()
+	defer mu.Unlock()
+	if time.Since(collected).Abs() >= collectEvery {
+		runtime.GC()
+		collected = time.Now()
+	}
+	return fits(bytes)
+}
+
+// Limit returns the Go memory limit; math.MaxInt64: there is none.
+func Limit() int64 { return debug.SetMemoryLimit(-1) }
+
+func fits(bytes int64) bool {
+	samples := [...]metrics.Sample{{Name: "/gc/gomemlimit:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	metrics.Read(samples[:])
+	limit, live := samples[0].Value.Uint64(), samples[1].Value.Uint64()
+	return limit == math.MaxInt64 || live+uint64(bytes) <= limit/100*livePercent
+}
