@@ -33,6 +33,8 @@ type (
 	Settings = api.Settings
 	// UserLimits bound the load of each user (Settings.Limits).
 	UserLimits = api.UserLimits
+	// UserQuotas bound what each user can create (Settings.Quotas).
+	UserQuotas = api.UserQuotas
 	// Leaders says where the leaders of shard groups should be.
 	Leaders = api.Leaders
 	// Balance says what the balancer may do.

@@ -68,6 +68,8 @@ var (
 	ErrTooLarge = errors.New("client: too large")
 	// ErrDiskFull: the servers refuse writes until there is space. Nothing was done.
 	ErrDiskFull = errors.New("client: disk full")
+	// ErrQuotaExceeded: the user may not create more of something. Nothing was done.
+	ErrQuotaExceeded = errors.New("client: quota exceeded")
 
 	// ErrQueryFailed: the query does not fit a document that it met ($divide by
 	// zero); the message names both.
@@ -219,6 +221,8 @@ func sentinel(code Code) error {
 		return ErrIndexNeeded
 	case api.CodeDiskFull:
 		return ErrDiskFull
+	case api.CodeQuotaExceeded:
+		return ErrQuotaExceeded
 	case api.CodeNotInitialised:
 		return ErrNotInitialised
 	case api.CodeWrongCluster:

@@ -47,6 +47,10 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 			}
 			docs++
 			size += len(row.Body)
+			if why := a.oversized(x, id, row.Body); why != "" {
+				next.noteMisfit(id, why) // the build fails, so the keys are not needed
+				return true, nil
+			}
 			if why := x.Misfit(id, row.Body); why != "" {
 				next.noteMisfit(id, why)
 			}

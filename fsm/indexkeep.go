@@ -51,12 +51,23 @@ func (a *applier) keepIndexes(set *indexSet, k countKey, id string, next *mvcc.R
 func (a *applier) misfit(c placement.CollectionID, id string, body doc.Raw) string {
 	if set := a.view.indexes.Get(c); set != nil {
 		for _, x := range set.list {
+			if why := a.oversized(x, id, body); why != "" {
+				return why
+			}
 			if why := x.Misfit(id, body); why != "" {
 				return why
 			}
 		}
 	}
 	return ""
+}
+
+// oversized says why a document is too large to compute its keys; empty: it is not.
+func (a *applier) oversized(x *groupIndex, id string, body doc.Raw) string {
+	if a.level() < placement.Level5 {
+		return ""
+	}
+	return x.Oversized(id, body)
 }
 
 // lower keeps the earliest time of an index.

@@ -133,3 +133,18 @@ func TestMoveWaitsForTheCheckOfABuild(t *testing.T) {
 		t.Errorf("got %v, want %v", err, errOversized)
 	}
 }
+
+func TestGeospatialIndexBoundsPositions(t *testing.T) {
+	h, _ := indexedGroups(t)
+	line := `{"type":"LineString","coordinates":[[0,0]` + strings.Repeat(`,[1,2],[2,1]`, 500_000) + `]}`
+	h.writeBody(0, api.OpPut, "stored", `{"loc":`+line+`}`)
+	spec := api.IndexSpec{Name: "loc", Kind: index.Sphere, Version: index.Version2, Fields: []api.IndexField{{Path: "loc"}}}
+	h.do(Command{SetIndexes: &SetIndexes{Collection: 1, At: 2, Indexes: []IndexDefinition{{ID: 2, Spec: spec}}}})
+	if _, r := h.writeBody(0, api.OpPut, "new", `{"loc":`+line+`}`); r.Error == nil {
+		t.Error("the write is accepted")
+	}
+	h.buildChecked()
+	if failed := h.IndexSet(1).Failed; len(failed) != 1 || !strings.Contains(failed[0].Reason, "1000001 positions") {
+		t.Errorf("the failed indexes are %+v", failed)
+	}
+}

@@ -37,7 +37,46 @@ const (
 	MaxLeases = 1024
 	// MaxLeaseOwner is the longest text that says who reads.
 	MaxLeaseOwner = 128
+	// maxLeasesForUsers is the number of live leases from which on only those without a holder can be placed.
+	// The rest is for consumer groups, jobs and administrators.
+	maxLeasesForUsers = 640
 )
+
+// LeaseHolder is the user against whose quota a lease counts, from Level5 on. The zero value is none.
+// It follows the text of the owner, in entries and in rows:
+//
+//	| owner | ff | user u64 | quota u32 |
+type LeaseHolder struct {
+	User  uint64 // a hash of the name
+	Quota uint32 // of live leases in one group
+}
+
+const (
+	holderMark  = 0xff // UTF-8 does not have it
+	holderBytes = 1 + 8 + 4
+)
+
+func (l *Lease) appendOwner(dst []byte) []byte {
+	dst = append(dst, l.Owner...)
+	if l.Holder.User == 0 {
+		return dst
+	}
+	dst = binary.BigEndian.AppendUint64(append(dst, holderMark), l.Holder.User)
+	return binary.BigEndian.AppendUint32(dst, l.Holder.Quota)
+}
+
+// readOwner leaves a malformed holder in the text, which check rejects.
+func (l *Lease) readOwner(b []byte) {
+	l.Owner = string(b)
+	at := len(b) - holderBytes
+	if at < 0 || b[at] != holderMark {
+		return
+	}
+	if user := binary.BigEndian.Uint64(b[at+1:]); user != 0 {
+		l.Owner = string(b[:at])
+		l.Holder = LeaseHolder{User: user, Quota: binary.BigEndian.Uint32(b[at+9:])}
+	}
+}
 
 // LeaseID names a lease. One reader may have leases on several collections.
 type LeaseID struct {
@@ -61,6 +100,8 @@ type Lease struct {
 	// what the collection's retention keeps; then it ends. 0: any number.
 	Quota uint64
 	Owner string // who reads, for people
+
+	Holder LeaseHolder
 }
 
 // LeaseEnd is why a lease has ended. Numbers are on disk.
@@ -117,7 +158,8 @@ type LeaseState struct {
 }
 
 func (l *LeaseState) append(dst []byte) []byte {
-	return append(appendSmall(dst, uint64(l.At), uint64(l.Placed), uint64(l.Renewed), l.Quota, l.Renewals, l.base, uint64(l.Seconds), uint64(l.Ended)), l.Owner...)
+	dst = appendSmall(dst, uint64(l.At), uint64(l.Placed), uint64(l.Renewed), l.Quota, l.Renewals, l.base, uint64(l.Seconds), uint64(l.Ended))
+	return l.appendOwner(dst)
 }
 
 func (l *LeaseState) decode(key, value []byte) error {
@@ -131,7 +173,8 @@ func (l *LeaseState) decode(key, value []byte) error {
 	if err != nil {
 		return err
 	}
-	l.Seconds, l.Ended, l.Owner = uint32(seconds), LeaseEnd(ended), string(value[fixed:])
+	l.Seconds, l.Ended = uint32(seconds), LeaseEnd(ended)
+	l.readOwner(value[fixed:])
 	return nil
 }
 
@@ -174,6 +217,9 @@ func (a *applier) placeLease(at hlc.Timestamp, l *Lease, r *Result) error {
 			detail = "its history lease ended: " + was.Ended.String()
 		}
 		return no(api.CodeHistoryExpired, detail)
+	case l.Holder.User != 0 && !a.view.admitsLease(l.Holder):
+		return no(api.CodeQuotaExceeded, fmt.Sprintf("the user has reached the quota leases=%d in %s, or all users together have %d history leases "+
+			"(close some feeds and scans, or ask an operator for idb cluster settings --quota leases=N)", l.Holder.Quota, a.m.group, maxLeasesForUsers))
 	case known:
 		next.Renewals = was.Renewals + 1
 	case len(a.view.leases) >= MaxLeases:
@@ -186,6 +232,21 @@ func (a *applier) placeLease(at hlc.Timestamp, l *Lease, r *Result) error {
 		}
 	}
 	return a.setLease(&next)
+}
+
+// admitsLease reports whether a user may have another live lease.
+func (v *view) admitsLease(h LeaseHolder) bool {
+	own, all := 0, 0
+	for _, l := range v.leases {
+		if l.Ended != LeaseLive {
+			continue
+		}
+		all++
+		if l.Holder.User == h.User {
+			own++
+		}
+	}
+	return own < int(h.Quota) && all < maxLeasesForUsers
 }
 
 // oldestEnded is the lease that ended and was placed first.
@@ -354,7 +415,7 @@ func (m *Machine) Leases() []HeldHistory {
 	return all
 }
 
-func (l *Lease) encodedLen() int { return 16 + 5 + 8 + 5 + 10 + 10 + len(l.Owner) }
+func (l *Lease) encodedLen() int { return 16 + 5 + 8 + 5 + 10 + 10 + len(l.Owner) + holderBytes }
 
 func (l *Lease) append(dst []byte) []byte {
 	dst = append(dst, l.ID.Reader[:]...)
@@ -362,7 +423,7 @@ func (l *Lease) append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(l.At))
 	dst = binary.AppendUvarint(dst, uint64(l.Seconds))
 	dst = binary.AppendUvarint(dst, l.Quota)
-	return field.AppendBytes(dst, l.Owner)
+	return field.AppendBytes(dst, l.appendOwner(nil))
 }
 
 func (e *EndLease) append(dst []byte) []byte {
@@ -380,7 +441,7 @@ func (d *entryDecoder) leaseID() (id LeaseID) {
 
 func (d *entryDecoder) lease() *Lease {
 	l := &Lease{ID: d.leaseID(), At: d.Time(), Seconds: d.Uvarint32(), Quota: d.Uvarint()}
-	l.Owner = string(d.Bytes(MaxLeaseOwner))
+	l.readOwner(d.Bytes(MaxLeaseOwner + holderBytes))
 	if err := l.check(); err != nil {
 		d.Fail(err)
 	}

@@ -390,12 +390,13 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 		}
 	}
 	for i := range f.State.Leases {
-		l := &f.State.Leases[i]
+		l := f.State.Leases[i]
+		l.Holder = LeaseHolder{} // a quota must not end it; its next renewal names the user again
 		if _, known := a.view.leases[l.ID]; known || a.view.isDropped(l.ID.Collection) {
 			continue
 		}
 		var ignored Result // without room for it, its reader learns that when it renews
-		if err := a.placeLease(a.meta.clock, l, &ignored); err != nil {
+		if err := a.placeLease(a.meta.clock, &l, &ignored); err != nil {
 			return 0, "", err
 		}
 	}

@@ -245,7 +245,7 @@ func (c *SetBalance) describe(*State) (action, collection, detail string) {
 func (c *Rebalance) fields(f *codec) {
 	number(f, &c.Epoch)
 	f.proposal(&c.Proposal)
-	f.nested(&c.Do, kindRebalance, kindBy)
+	f.nested(&c.Do, kindRebalance, kindBy, kindPayer)
 }
 
 func (*Rebalance) traits() traits {

@@ -21,6 +21,7 @@ type Collections struct {
 	live     cow.Map[string, *Collection]  // by name
 	dropping cow.Map[string, *Collection]  // by name
 	lists    cow.Map[string, CollectionID] // by listKey
+	charged  cow.Map[string, usage]        // the live ones, by Collection.Payer
 	bytes    int                           // the sum of Collection.size
 
 	retained, retainedBytes int // the part of Len and bytes that can be undropped
@@ -123,6 +124,7 @@ func NewCollections(all ...Collection) (s Collections) {
 // with returns the set with another descriptor for an ID, or without the ID if c is nil.
 func (s Collections) with(id CollectionID, c *Collection) Collections {
 	s.byID, s.live, s.dropping, s.lists = s.byID.Clone(), s.live.Clone(), s.dropping.Clone(), s.lists.Clone()
+	s.charged = s.charged.Clone()
 	s.replace(s.byID.Get(id), c)
 	return s
 }
@@ -168,6 +170,17 @@ func (s *Collections) count(c *Collection, sign int) {
 	size := sign * c.size()
 	if s.bytes += size; c.Retained() {
 		s.retained, s.retainedBytes = s.retained+sign, s.retainedBytes+size
+	}
+	if c.Payer == "" || c.Dropping() {
+		return
+	}
+	u := s.charged.Get(c.Payer)
+	u.collections += sign
+	u.bytes += size
+	if u.collections == 0 {
+		s.charged.Delete(c.Payer)
+	} else {
+		s.charged.Set(c.Payer, u)
 	}
 }
 

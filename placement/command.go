@@ -75,6 +75,8 @@ type Command struct {
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By
 	At uint64 // hlc timestamp
+	// Payer is the user whose quotas apply; empty: an administrator or the cluster itself. See quotas.go.
+	Payer string
 }
 
 // operation is one kind of command.
@@ -164,6 +166,9 @@ func (c Command) Encode() []byte {
 	if c.By != "" {
 		return encodeRecord(kindBy, func(f *codec) { f.attributed(&c) })
 	}
+	if c.Payer != "" {
+		return encodeRecord(kindPayer, func(f *codec) { f.charged(&c) })
+	}
 	op := c.operation()
 	if op == nil {
 		return nil
@@ -181,10 +186,13 @@ func DecodeCommand(b []byte) (c Command, err error) {
 	kind := kindOf(b)
 	err = decodeRecord(b, kind, func(f *codec) {
 		field, known := commandFields[kind]
-		f.known(known || kind == kindBy, "command of kind", uint64(kind))
-		if kind == kindBy {
+		f.known(known || kind == kindBy || kind == kindPayer, "command of kind", uint64(kind))
+		switch {
+		case kind == kindBy:
 			f.attributed(&c)
-		} else if known {
+		case kind == kindPayer:
+			f.charged(&c)
+		case known:
 			op := reflect.New(field.Type.Elem())
 			op.Interface().(operation).fields(f)
 			reflect.ValueOf(&c).Elem().FieldByIndex(field.Index).Set(op)

@@ -21,6 +21,9 @@ func (s *Service) Propose(ctx context.Context, c Command) (*Result, error) {
 	if c.By == "" {
 		c.By, c.At = audit.Of(ctx)
 	}
+	if c.creates() && s.View().Level >= Level5 {
+		c.Payer = payerOf(ctx)
+	}
 	if need := c.Requires(); need > Level1 && s.View().Level < need {
 		v, err := s.Refresh(ctx)
 		if err != nil {

@@ -112,9 +112,9 @@ func (c *SubmitJob) apply(s *State) *Result {
 		return refuse(api.CodeJobExists, "a job %s with other arguments exists (choose another ID)", c.ID)
 	case have != nil && (!c.Resume || have.Active() || have.State == api.JobSucceeded):
 		return &Result{}
-	case active >= maxActiveJobs:
+	case active >= s.maxJobs(c.isUrgent()):
 		return refuse(api.CodeTooManyItems, "%d submitted jobs are running, which is the limit (wait for one, or cancel one)", active)
-	case s.size()+job.size() > maxStateBytes:
+	case s.size()+job.size() > s.maxBytes(c.isUrgent()):
 		return refuse(api.CodeTooManyItems, "the catalog has no space for job %s: its limit is %d bytes", c.ID, maxStateBytes)
 	case have != nil:
 		job.SubmittedAt, job.Checkpoint = have.SubmittedAt, have.Checkpoint

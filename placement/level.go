@@ -42,9 +42,12 @@ const (
 	// Collections can have insertion order, for which a transaction reserves timestamps (txn.Order).
 	// An ID may have 1,024 bytes or be doc.EmptyID, and a transaction may be larger (txn.Limits).
 	Level4 Level = 4
+	// Level5: users have quotas, and the catalog has a reserve (quotas.go). A history lease can name its user.
+	// A geospatial index rejects a document with too many positions.
+	Level5 Level = 5
 
 	// LatestLevel is the newest level that this build reads.
-	LatestLevel = Level4
+	LatestLevel = Level5
 )
 
 // Brings is what a cluster can do from this level on, for people.
@@ -56,6 +59,8 @@ func (l Level) Brings() string {
 		return "partitions that move, more or fewer shard groups"
 	case Level4:
 		return "more forms of indexes and new settings"
+	case Level5:
+		return "quotas of users"
 	}
 	return "what only newer builds know"
 }

@@ -124,20 +124,36 @@ func (s *State) run(c *Command) *Result {
 	return r
 }
 
-// within is step, but it refuses what would make the state larger than maxStateBytes. Replicas
-// have to agree, so the answer depends on the state alone.
+// within is step, but it refuses what would make the state larger than maxStateBytes, or exceed a
+// quota. Replicas have to agree, so the answer depends on the state alone.
 func (s *State) within(c Command) *Result {
 	before := *s
 	r := s.step(c)
-	if s.Level < Level3 || r.Code != api.CodeOK || s.Catalog == before.Catalog || !c.grows() {
+	if s.Level < Level3 || r.Code != api.CodeOK || s.Catalog == before.Catalog || !c.creates() {
 		return r
 	}
+	var no *Result
+	if s.Level >= Level5 {
+		payer := s.charge(&before, &c, CollectionID(r.Collection.ID))
+		no = s.rejectForQuotas(&before, &c, payer)
+	}
+	if no == nil && c.grows() {
+		no = s.rejectForSize(&before, s.maxBytes(c.isUrgent()))
+	}
+	if no != nil {
+		*s = before
+		return no
+	}
+	return r
+}
+
+func (s *State) rejectForSize(before *State, limit int) *Result {
 	size := s.size()
-	if size <= maxStateBytes || size <= before.size() {
-		return r
+	if size <= limit || size <= before.size() {
+		return nil
 	}
-	*s = before
-	return refuse(api.CodeTooManyItems, "the cluster's collections, indexes, users and roles would take %d bytes together, and at most %d are possible (first drop some that nobody needs)", size, maxStateBytes)
+	return refuse(api.CodeTooManyItems, "the cluster's collections, indexes, users and roles would take %d bytes together, "+
+		"and at most %d are possible (first drop some that nobody needs)", size, limit)
 }
 
 // Snapshot is the state's bytes and what was answered to requests.

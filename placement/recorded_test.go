@@ -22,6 +22,7 @@ func fill(v reflect.Value, rng *rand.Rand) {
 		v = reflect.ValueOf(c.StartMoves).Elem()
 	}
 	switch {
+	case v.Type() == reflect.TypeFor[api.UserQuotas](): // 0.3.0 has none
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
 			if v.Field(i).CanSet() {
@@ -52,6 +53,9 @@ func fill(v reflect.Value, rng *rand.Rand) {
 // writeFacts writes what a log entry means, and reports whether it is valid.
 func writeFacts(w io.Writer, entry []byte) bool {
 	c, err := DecodeCommand(entry)
+	if kindOf(entry) == kindRaise && len(entry) > 2 && Level(entry[2]) == Level5 { // 0.3.0 reads it as any unknown level
+		c, err = DecodeCommand(slices.Concat(entry[:2], []byte{byte(LatestLevel + 1)}, entry[3:]))
+	}
 	fmt.Fprintf(w, "%x %t %t\n", entry, errors.Is(err, ErrNewer), errors.Is(err, ErrDamaged))
 	if err != nil {
 		return false

@@ -16,6 +16,7 @@ type SetSettings struct {
 
 func (c *SetSettings) traits() traits {
 	level := levelIf(c.Settings.Limits != (api.UserLimits{}) || c.Settings.AuditAll != 0 || c.Settings.Order != 0, Level4)
+	level = max(level, levelIf(c.Settings.Quotas != api.UserQuotas{}, Level5))
 	return traits{kind: kindSetSettings, level: level, request: &c.Request, revises: (*State).settingsPart}
 }
 
@@ -38,6 +39,7 @@ func (f *codec) optionalSettings(s *api.Settings) {
 	f.userLimits(&s.Limits)
 	f.auditAll(&s.AuditAll)
 	f.defaultOrder(&s.Order)
+	f.quotas(&s.Quotas)
 }
 
 func (s *State) setSettings(c *SetSettings) *Result {

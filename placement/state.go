@@ -33,14 +33,17 @@ const maxStateBytes = 16 << 20
 // change with a cluster level.
 func (s *State) size() int {
 	n := s.Collections.bytes - s.Collections.retainedBytes
-	for _, v := range s.Views {
-		n += fixedBytes + len(v.Name) + len(v.On) + len(v.Pipeline) + len(v.Collation)
+	for i := range s.Views {
+		n += viewSize(&s.Views[i])
 	}
 	for _, j := range s.Jobs {
 		n += j.size()
 	}
 	for _, c := range s.Consumers {
 		n += c.size()
+	}
+	for _, c := range s.Charges {
+		n += 2*itemBytes + len(c.Name) + len(c.Payer)
 	}
 	n += s.Links.size()
 	for _, p := range s.Plugins {
@@ -57,9 +60,14 @@ const (
 	itemBytes  = 3  // bytes for a group's ID, or the length of a name
 )
 
+func viewSize(v *api.View) int {
+	return fixedBytes + len(v.Name) + len(v.On) + len(v.Pipeline) + len(v.Collation)
+}
+
 // size is a collection's part of State.size.
 func (c *Collection) size() int {
 	n := fixedBytes + len(c.Name) + len(c.HashName) + len(c.Options.Separator) + itemBytes*(len(c.Pending)+len(c.Unheard))
+	n += len(c.Payer)
 	n += c.policiesSize()
 	for j := range c.Unbuilt {
 		n += fixedBytes + len(c.Unbuilt[j].Spec.Name) + len(c.Unbuilt[j].Definition) + len(c.Unbuilt[j].Failed)
@@ -160,6 +168,8 @@ type Collection struct {
 	NamedAt   uint64    // when a rename or an undrop gave it Name; 0: at its creation
 	DroppedAt uint64    // when it was dropped and retained; see undrop.go
 	Renaming  *Renaming // nil: no rename or drop waits for the groups
+
+	Payer string // the user against whose quotas it counts; empty: none. See quotas.go.
 }
 
 // Dropping says that the collection was dropped: it is retained, or some group has not removed it yet.
@@ -225,6 +235,7 @@ type State struct {
 	Consumers []*Consumer // by name; see consumers.go
 	Links     Links
 	Plugins   []*Plugin // by name; see plugins.go
+	Charges   []Charge  // by kind and name; see quotas.go
 
 	Moves    []Move // of partitions, by number; see move.go
 	NextMove uint64 // the last number given

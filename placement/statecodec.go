@@ -115,6 +115,8 @@ func (f *codec) sections(s *State, all []*Collection) {
 	f.defaultOrder(&s.Settings.Order)
 	f.auditAdded(all)
 	f.leaderRegion(&s.LeaderRegion)
+	f.quotas(&s.Settings.Quotas)
+	f.charges(s, all)
 	f.history(&s.History)
 	f.journal(&s.Journal)
 	f.moves(s)

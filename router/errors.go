@@ -118,6 +118,8 @@ var errorTable = []errorRow{
 	{api.CodeCostExceeded, "CostExceeded", "The estimated or actual cost of the query exceeds its limit.", "Create an index, narrow the query, or raise the limit."},
 
 	{api.CodeQueryEnded, "QueryEnded", "The query was canceled, for example by `idb query cancel`.", "Find out why it was canceled before you run it again."},
+	{api.CodeQuotaExceeded, "QuotaExceeded", "The user has reached a quota, or the rest of a limit is reserved for administrators.",
+		"Remove something, or have an operator raise the quota."},
 
 	{api.CodeNotLeader, "NotLeader", "This node is not the leader of the shard group. `Leader` names the leader if it is known. Nothing was changed.", "Retry on the leader, or without `Direct`."},
 	{api.CodeStaleEpoch, "StaleEpoch", "The request was routed with an outdated placement map. Nothing was changed.", "Refresh the topology, then retry."},

@@ -108,6 +108,9 @@ func (m *Settings) String() string {
 	if m.Order != 0 {
 		s += ", order " + m.Order.String()
 	}
+	if m.Quotas != (UserQuotas{}) {
+		s += ", quotas " + m.Quotas.String()
+	}
 	return s
 }
 
@@ -133,6 +136,7 @@ func (m *Settings) KeepUnsaid(before *Settings) {
 	if m.Order = cmp.Or(m.Order, before.Order); m.Order == OrderByID {
 		m.Order = 0
 	}
+	m.Quotas.keepUnsaid(before.Quotas)
 }
 
 // AuditRequest asks for records of one group's chain.

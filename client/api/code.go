@@ -111,6 +111,7 @@ const (
 	CodeQueryTooLarge    Code = 407 // a query needs more memory than one may have
 	CodeCostExceeded     Code = 408 // a query costs more than its MaxCost
 	CodeQueryEnded       Code = 409 // somebody has ended the query
+	CodeQuotaExceeded    Code = 410 // a user may not create more; see UserQuotas
 
 	CodeNotLeader      Code = 500 // Error.Leader names the one to ask, if known
 	CodeStaleEpoch     Code = 501 // routed by an old placement map, or an old catalog

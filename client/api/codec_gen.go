@@ -207,6 +207,7 @@ var codeNames = map[Code]string{
 	CodeQueryTooLarge:       "query_too_large",
 	CodeCostExceeded:        "cost_exceeded",
 	CodeQueryEnded:          "query_ended",
+	CodeQuotaExceeded:       "quota_exceeded",
 	CodeNotLeader:           "not_leader",
 	CodeStaleEpoch:          "stale_epoch",
 	CodeUnavailable:         "unavailable",
@@ -8226,6 +8227,17 @@ func (m *SetAuditRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return dec
 func (m *Settings) AppendTo(dst []byte) []byte {
 	n := 5
 	switch {
+	case m.Quotas.Collections != 0 ||
+		m.Quotas.Views != 0 ||
+		m.Quotas.Users != 0 ||
+		m.Quotas.Roles != 0 ||
+		m.Quotas.Consumers != 0 ||
+		m.Quotas.Jobs != 0 ||
+		m.Quotas.CatalogBytes != 0 ||
+		m.Quotas.Leases != 0 ||
+		m.Quotas.Transactions != 0 ||
+		m.Quotas.Cursors != 0:
+		n = 9
 	case m.Order != 0:
 		n = 8
 	case m.AuditAll != 0:
@@ -8254,6 +8266,10 @@ func (m *Settings) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendUint64(dst, uint64(m.Order))
+	if n == 8 {
+		return dst
+	}
+	dst = m.Quotas.AppendTo(dst)
 	return dst
 }
 
@@ -8273,6 +8289,7 @@ func (m *Settings) decode(r *reader) {
 	m.Limits.decode(r)
 	m.AuditAll = AuditAll(r.uint32())
 	m.Order = DocumentOrder(r.uint8())
+	m.Quotas.decode(r)
 	r.close(outer)
 }
 
@@ -9394,6 +9411,43 @@ func (m *UserLimits) decode(r *reader) {
 	m.Concurrent = r.uint32()
 	m.LiveQueries = r.uint32()
 	m.Roles = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *UserQuotas) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 10)
+	dst = msgp.AppendUint64(dst, uint64(m.Collections))
+	dst = msgp.AppendUint64(dst, uint64(m.Views))
+	dst = msgp.AppendUint64(dst, uint64(m.Users))
+	dst = msgp.AppendUint64(dst, uint64(m.Roles))
+	dst = msgp.AppendUint64(dst, uint64(m.Consumers))
+	dst = msgp.AppendUint64(dst, uint64(m.Jobs))
+	dst = msgp.AppendUint64(dst, uint64(m.CatalogBytes))
+	dst = msgp.AppendUint64(dst, uint64(m.Leases))
+	dst = msgp.AppendUint64(dst, uint64(m.Transactions))
+	dst = msgp.AppendUint64(dst, uint64(m.Cursors))
+	return dst
+}
+
+func (m *UserQuotas) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *UserQuotas) decode(r *reader) {
+	outer := r.open()
+	m.Collections = r.uint32()
+	m.Views = r.uint32()
+	m.Users = r.uint32()
+	m.Roles = r.uint32()
+	m.Consumers = r.uint32()
+	m.Jobs = r.uint32()
+	m.CatalogBytes = r.uint32()
+	m.Leases = r.uint32()
+	m.Transactions = r.uint32()
+	m.Cursors = r.uint32()
 	r.close(outer)
 }
 

@@ -247,6 +247,7 @@ func everyMessage() []Message {
 		new(UnlockRequest),
 		new(User),
 		new(UserLimits),
+		new(UserQuotas),
 		new(Validation),
 		new(View),
 		new(ViewsReply),

@@ -637,6 +637,8 @@ type Settings struct {
 	AuditAll AuditAll `wire:"optional" json:",omitempty"`
 	// Order is the default order of new collections; 0: unchanged (in a response: by ID).
 	Order DocumentOrder `wire:"optional" json:",omitempty"`
+	// Quotas bound what each user can create; a field that is 0: unchanged (in a response: its default).
+	Quotas UserQuotas `wire:"optional" json:",omitzero"`
 }
 
 // LeadersRequest changes where the leaders of shard groups should be; under one

@@ -34,7 +34,7 @@ func Decisive(code api.Code) bool {
 		api.CodeConsumerNotFound, api.CodeConsumerExists, api.CodeWorkerFenced,
 		api.CodeLinkRejected, api.CodeLinkNotFound, api.CodeLinkConnection,
 		api.CodeBadPlugin, api.CodePluginNotGranted, api.CodePluginNotFound, api.CodePluginDisabled, api.CodePluginRejected, api.CodePluginFailed, api.CodePluginExists,
-		api.CodeDocumentTooLarge, api.CodeTooDeep, api.CodeTooManyItems, api.CodeReferenceViolation:
+		api.CodeDocumentTooLarge, api.CodeTooDeep, api.CodeTooManyItems, api.CodeQuotaExceeded, api.CodeReferenceViolation:
 		return true
 	}
 	return false

@@ -229,6 +229,30 @@ const (
 	mongoNotALocation    = 16804
 )
 
+// maxPositions bounds the locations of a document in one index. A position takes 320 bytes once it is parsed.
+// A document of 16 MiB has fewer if its coordinates are doubles.
+const maxPositions = 1_000_000
+
+// Oversized says why a document has too many positions for a geospatial index; empty: it has not. It parses none
+// of them. From cluster level 5 on, Apply calls it before Misfit.
+func (x *Index) Oversized(id string, body doc.Raw) string {
+	const leastPositionBytes = 3
+	g, ok := x.kind.(*Geo)
+	if !ok || len(body) <= leastPositionBytes*maxPositions {
+		return ""
+	}
+	body = x.Indexed(id, body)
+	positions := 0
+	for _, i := range g.Fields {
+		x.fields[i].ends(body, 0, func(v doc.Raw) { positions += geo.Positions(v) })
+	}
+	if positions <= maxPositions || !x.holds(&x.partial, body) {
+		return ""
+	}
+	reason := fmt.Sprintf("it has %d positions, and the limit is %d (simplify or split the geometry)", positions, maxPositions)
+	return x.MisfitText(&Misfit{mongoInvalidGeometry, reason})
+}
+
 // Check implements Checker.
 func (g *Geo) Check(x *Index, body doc.Raw) (m *Misfit) {
 	for _, i := range g.Fields {

@@ -36,6 +36,7 @@ type heldTx struct {
 	idle     time.Duration
 	deadline time.Time
 	expiry   *time.Timer // runs between requests
+	uncount  func()      // ends its share of the user's quota
 
 	turn  chan struct{} // full while a request uses the transaction; guards the fields below
 	ended bool
@@ -55,7 +56,16 @@ func (s *Session) transactionID(ctx context.Context, secret api.RequestID) api.R
 }
 
 // hold begins a transaction and registers it. The caller calls release.
-func (s *Session) hold(o session.Options, idle time.Duration) (*heldTx, *api.Error) {
+func (s *Session) hold(o session.Options, idle time.Duration) (_ *heldTx, e *api.Error) {
+	uncount, e := s.e.Auth.AdmitTransaction(s.caller)
+	if e != nil {
+		return nil, e
+	}
+	defer func() {
+		if e != nil {
+			uncount()
+		}
+	}()
 	set := &s.held
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -70,7 +80,7 @@ func (s *Session) hold(o session.Options, idle time.Duration) (*heldTx, *api.Err
 	case set.byID == nil:
 		set.byID = map[api.RequestID]*heldTx{}
 	}
-	t := &heldTx{s: s, idle: idle, deadline: time.Now().Add(o.Timeout), turn: make(chan struct{}, 1)}
+	t := &heldTx{s: s, idle: idle, deadline: time.Now().Add(o.Timeout), uncount: uncount, turn: make(chan struct{}, 1)}
 	t.tx = session.Begin(&backend{s: s, held: t}, o)
 	t.turn <- struct{}{}
 	t.expiry = time.AfterFunc(maxHeldTime, t.expire)
@@ -137,6 +147,7 @@ func (t *heldTx) forgetLocked() {
 		t.expiry.Stop()
 		delete(t.s.held.byID, t.tx.ID())
 		t.s.e.held.Add(-1)
+		t.uncount()
 		t.s.e.Memory.Transactions.Release(t.bytes)
 	}
 }

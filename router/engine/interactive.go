@@ -51,6 +51,7 @@ type Interactive struct {
 	memory    *memory.Pool
 	strict    bool   // it reads a consistent snapshot, which needs no validation
 	firstRead string // see BeginInteractive
+	uncount   func() // ends its share of the user's quota
 
 	// busy is a mutex for the fields below, whose holder may wait for other nodes. The simulator's clock
 	// advances while a goroutine waits for a channel, and not while one waits for a sync.Mutex.
@@ -100,6 +101,7 @@ func (t *Interactive) end(ctx context.Context, state interactiveState) {
 	if t.tx != nil {
 		t.tx.Rollback(ctx) // it has no effect after a commit
 		t.state, t.tx, t.views = state, nil, txViews{}
+		t.uncount()
 	}
 	t.resize(0)
 }
@@ -195,10 +197,15 @@ func (s *Session) BeginInteractive(ctx context.Context, id OperationID, firstRea
 			return nil, err
 		}
 	}
-	t.Began, t.tx = time.Now(), s.Begin(options)
+	uncount, e := s.e.Auth.AdmitTransaction(s.caller)
+	if e != nil {
+		return nil, e
+	}
+	t.Began, t.tx, t.uncount = time.Now(), s.Begin(options), uncount
 	t.lock()
 	old, err := ts.add(t)
 	if err != nil {
+		uncount()
 		return nil, err
 	}
 	if old != nil {

@@ -199,7 +199,8 @@ func (j *Job) execute(ctx context.Context, kind JobKind) error {
 			state := api.JobCanceled
 			if active.State == api.JobRunning {
 				state = api.JobFailed
-				err = j.e.Guard("job "+j.ID, func() error { return kind.Run(ctx, j) })
+				charged := j.e.Auth.WithQuotas(ctx, j.Session.Principal())
+				err = j.e.Guard("job "+j.ID, func() error { return kind.Run(charged, j) })
 			}
 			if err := j.decide(ctx, state, err); err != nil {
 				return err

@@ -47,6 +47,7 @@ func TestRecordedResult(t *testing.T) {
 
 func testInteractive(pool *memory.Pool, key string, state interactiveState) *Interactive {
 	t := &Interactive{ID: OperationID{Key: key, Number: 2}, Began: time.Now(), memory: pool, busy: make(chan struct{}, 1), state: state}
+	t.uncount = func() {}
 	if state == stateOpen {
 		t.tx = new(session.Tx)
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -20,7 +21,7 @@ func (s *Session) WatchByID(ctx context.Context, req *api.WatchRequest, id place
 	return run(ctx, s, api.KindWatch, req, func(ctx context.Context, req *api.WatchRequest) (*feed.Page, *api.Error) {
 		q := *req
 		q.Hold = r.Auth.ScopeOf(caller).LeaseID(req.Hold)
-		page, e := r.Feeds.WatchByID(ctx, &q, id, r.viewer(caller))
+		page, e := r.Feeds.WatchByID(ctx, &q, id, r.viewer(caller), auth.LeaseHolder(caller, r.Opts.Placement.View()))
 		// The user may have lost the permission while the request waited.
 		if e = cmp.Or(r.Auth.Authorize(caller, api.KindWatch, req), e); e != nil {
 			return nil, e
@@ -58,12 +59,12 @@ func (r *Engine) holdFor(ctx context.Context, caller *auth.Principal, req *api.H
 	own.Hold = s.LeaseID(req.Hold)
 	if req.Seconds == 0 && own.Hold != req.Hold && s.Has(api.RightOperate, "") {
 		for _, id := range r.leasesOfOthers(ctx, req.Hold, own.Hold) {
-			if _, e := r.Feeds.Hold(ctx, &api.HoldRequest{Hold: id}); e != nil {
+			if _, e := r.Feeds.Hold(ctx, &api.HoldRequest{Hold: id}, fsm.LeaseHolder{}); e != nil {
 				return nil, e
 			}
 		}
 	}
-	return r.Feeds.Hold(ctx, &own)
+	return r.Feeds.Hold(ctx, &own, auth.LeaseHolder(caller, r.Opts.Placement.View()))
 }
 
 // leasesOfOthers returns the leases that an operator ends besides the operator's own: the one that was

@@ -64,6 +64,8 @@ func (tx *Tx) dependOnMissingLocked(ctx context.Context) error {
 			continue
 		case status != nil && status.Mongo == api.MongoIsView:
 			return tx.conflictLocked(err, "view "+c.name+" was created")
+		case codeOf(tx.backend, err) == api.CodeQuotaExceeded:
+			return tx.backend.Error(op, nil, err)
 		case err != nil:
 			return amend(tx.backend, tx.backend.Error(op, nil, err), func(e *api.Error) {
 				if e.Code.Unknown() { // of the creation: the commit was not sent

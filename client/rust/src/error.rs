@@ -96,7 +96,7 @@ impl Error {
     /// Whether the error also holds for earlier attempts: the log decided it, or every attempt fails alike.
     pub(crate) fn is_decisive(&self) -> bool {
         matches!(self.status.code, 100 | 102..=106 | 108..=111 | 120 | 200 | 202..=204 | 220 | 230 | 231)
-            || matches!(self.status.code, 300..=303 | 305..=310 | 312 | 316..=318 | 330 | 331 | 400 | 401 | 403 | 407..=409)
+            || matches!(self.status.code, 300..=303 | 305..=310 | 312 | 316..=318 | 330 | 331 | 400 | 401 | 403 | 407..=410)
     }
 
     /// Like `is_decisive`, for a write by filter or an append, most of whose rejections are not recorded.

@@ -82,6 +82,7 @@ export const Code = {
   QueryTooLarge: 407,
   CostExceeded: 408,
   QueryEnded: 409,
+  QuotaExceeded: 410,
   NotLeader: 500,
   StaleEpoch: 501,
   Unavailable: 502,
@@ -205,7 +206,7 @@ export interface SessionGetRequest { transaction: RequestID; collection: string;
 export interface SessionQueryRequest { transaction: RequestID; query: FindRequest }
 export interface SessionWriteReply { token: Uint8Array; matched: bigint; modified: bigint; upsertedId: string | Uint8Array; doc: Document | null; time: bigint; error: ErrorMessage | null; next: string | Uint8Array; cost: Cost; version: bigint }
 export interface SessionWriteRequest { transaction: RequestID; collection: string; items: Array<WriteItem>; where: WriteWhere | null; requestId: RequestID; append: StreamAppend | null }
-export interface Settings { explicitCollections: boolean; retentionSeconds: bigint; openPorts: number; auditSeconds: bigint; auditBytes: bigint; limits: UserLimits; auditAll: number; order: number }
+export interface Settings { explicitCollections: boolean; retentionSeconds: bigint; openPorts: number; auditSeconds: bigint; auditBytes: bigint; limits: UserLimits; auditAll: number; order: number; quotas: UserQuotas }
 export interface StageRun { depth: number; stage: string; shards: boolean; in: bigint; out: bigint; bytes: bigint; micros: bigint; spilled: bigint; how: string; uses: Array<IndexUse> }
 export interface StreamAppend { stream: string; expected: bigint; anyVersion: boolean; events: Array<NewEvent> }
 export interface Topology { clusterId: string; epoch: bigint; catalog: bigint; owners: Array<number>; groups: Array<GroupInfo>; nodes: Array<NodeInfo>; collections: Array<CollectionInfo>; settings: Settings; leaders: number; level: number; replicas: Array<ReplicaInfo>; waiting: Array<NodeInfo>; drained: Array<string>; removed: Array<string>; recoveries: Array<RecoveryInfo>; copies: CopiesInfo; moves: Array<MoveInfo>; balance: BalanceInfo; leaderRegion: string }
@@ -213,6 +214,7 @@ export interface TopologyRequest { haveEpoch: bigint; haveCatalog: bigint; waitM
 export interface TxnSearch { index: number; traits: number; partition: number; from: Uint8Array; to: Uint8Array; at: bigint }
 export interface Unique { fields: Array<string> }
 export interface UserLimits { rate: number; concurrent: number; liveQueries: number; roles: string }
+export interface UserQuotas { collections: number; views: number; users: number; roles: number; consumers: number; jobs: number; catalogBytes: number; leases: number; transactions: number; cursors: number }
 export interface Validation { id: string | Uint8Array; violations: Array<Violation>; omitted: number; info: Uint8Array }
 export interface View { name: string; on: string; pipeline: Uint8Array; collation: Uint8Array }
 export interface Violation { path: string; rule: string; location: string; message: string; value: Uint8Array }
@@ -299,7 +301,7 @@ export const layouts: Record<string, Field[]> = {
   SessionQueryRequest: [{ name: "transaction", type: "RequestID" }, { name: "query", type: "FindRequest" }],
   SessionWriteReply: [{ name: "token", type: "bytes" }, { name: "matched", type: "uint64" }, { name: "modified", type: "uint64" }, { name: "upsertedId", type: "id" }, { name: "doc", type: "Document", nullable: true }, { name: "time", type: "uint64" }, { name: "error", type: "Error", nullable: true }, { name: "next", type: "id" }, { name: "cost", type: "Cost" }, { name: "version", type: "uint64", optional: true }],
   SessionWriteRequest: [{ name: "transaction", type: "RequestID" }, { name: "collection", type: "string" }, { name: "items", type: "WriteItem", list: true }, { name: "where", type: "WriteWhere", nullable: true }, { name: "requestId", type: "RequestID" }, { name: "append", type: "StreamAppend", nullable: true, optional: true }],
-  Settings: [{ name: "explicitCollections", type: "bool" }, { name: "retentionSeconds", type: "uint64" }, { name: "openPorts", type: "uint32" }, { name: "auditSeconds", type: "uint64" }, { name: "auditBytes", type: "uint64" }, { name: "limits", type: "UserLimits", optional: true }, { name: "auditAll", type: "uint32", optional: true }, { name: "order", type: "uint8", optional: true }],
+  Settings: [{ name: "explicitCollections", type: "bool" }, { name: "retentionSeconds", type: "uint64" }, { name: "openPorts", type: "uint32" }, { name: "auditSeconds", type: "uint64" }, { name: "auditBytes", type: "uint64" }, { name: "limits", type: "UserLimits", optional: true }, { name: "auditAll", type: "uint32", optional: true }, { name: "order", type: "uint8", optional: true }, { name: "quotas", type: "UserQuotas", optional: true }],
   StageRun: [{ name: "depth", type: "uint32" }, { name: "stage", type: "string" }, { name: "shards", type: "bool" }, { name: "in", type: "uint64" }, { name: "out", type: "uint64" }, { name: "bytes", type: "uint64" }, { name: "micros", type: "uint64" }, { name: "spilled", type: "uint64" }, { name: "how", type: "string" }, { name: "uses", type: "IndexUse", list: true }],
   StreamAppend: [{ name: "stream", type: "string" }, { name: "expected", type: "uint64" }, { name: "anyVersion", type: "bool" }, { name: "events", type: "NewEvent", list: true }],
   Topology: [{ name: "clusterId", type: "string" }, { name: "epoch", type: "uint64" }, { name: "catalog", type: "uint64" }, { name: "owners", type: "uint32", list: true }, { name: "groups", type: "GroupInfo", list: true }, { name: "nodes", type: "NodeInfo", list: true }, { name: "collections", type: "CollectionInfo", list: true }, { name: "settings", type: "Settings" }, { name: "leaders", type: "uint32" }, { name: "level", type: "uint32" }, { name: "replicas", type: "ReplicaInfo", list: true }, { name: "waiting", type: "NodeInfo", list: true }, { name: "drained", type: "string", list: true }, { name: "removed", type: "string", list: true }, { name: "recoveries", type: "RecoveryInfo", list: true }, { name: "copies", type: "CopiesInfo" }, { name: "moves", type: "MoveInfo", list: true }, { name: "balance", type: "BalanceInfo" }, { name: "leaderRegion", type: "string", optional: true }],
@@ -307,6 +309,7 @@ export const layouts: Record<string, Field[]> = {
   TxnSearch: [{ name: "index", type: "uint32" }, { name: "traits", type: "uint8" }, { name: "partition", type: "uint32" }, { name: "from", type: "bytes" }, { name: "to", type: "bytes" }, { name: "at", type: "uint64" }],
   Unique: [{ name: "fields", type: "string", list: true }],
   UserLimits: [{ name: "rate", type: "uint32" }, { name: "concurrent", type: "uint32" }, { name: "liveQueries", type: "uint32" }, { name: "roles", type: "string" }],
+  UserQuotas: [{ name: "collections", type: "uint32" }, { name: "views", type: "uint32" }, { name: "users", type: "uint32" }, { name: "roles", type: "uint32" }, { name: "consumers", type: "uint32" }, { name: "jobs", type: "uint32" }, { name: "catalogBytes", type: "uint32" }, { name: "leases", type: "uint32" }, { name: "transactions", type: "uint32" }, { name: "cursors", type: "uint32" }],
   Validation: [{ name: "id", type: "id" }, { name: "violations", type: "Violation", list: true }, { name: "omitted", type: "uint32" }, { name: "info", type: "bytes" }],
   View: [{ name: "name", type: "string" }, { name: "on", type: "string" }, { name: "pipeline", type: "bytes" }, { name: "collation", type: "bytes" }],
   Violation: [{ name: "path", type: "string" }, { name: "rule", type: "string" }, { name: "location", type: "string" }, { name: "message", type: "string" }, { name: "value", type: "bytes" }],

@@ -12,7 +12,7 @@ const INVALID = [100, 102, 103, 104, 105, 106, 108, 109, 110, 111, 120, 400, 401
 const LOGGED = [200, 202, 203, 204, 220, 300, 301, 302, 303, 305, 306, 307, 308, 309, 310, 312, 316, 330, 331];
 /** Rejections that a procedure recorded under the request ID. */
 const OF_PLUGINS = [230, 231, 317, 318];
-const DECISIVE = new Set([...INVALID, ...LOGGED, ...OF_PLUGINS, 407, 408, 409]);
+const DECISIVE = new Set([...INVALID, ...LOGGED, ...OF_PLUGINS, 407, 408, 409, 410]);
 
 /** Most rejections of a write by filter or an append are not recorded, so an earlier attempt may still commit. */
 export const DECISIVE_FOR_SESSION_WRITE = new Set([...INVALID, Code.VersionConflict]);

@@ -59,6 +59,8 @@ func TestEverySettingIsNamed(t *testing.T) {
 			f.SetBool(true)
 		case f.Type() == reflect.TypeFor[client.UserLimits]():
 			f.Set(reflect.ValueOf(client.UserLimits{Rate: 1}))
+		case f.Type() == reflect.TypeFor[client.UserQuotas]():
+			f.Set(reflect.ValueOf(client.UserQuotas{Jobs: 1}))
 		default:
 			t.Fatalf("a setting of the type %s", f.Type())
 		}

@@ -30,6 +30,7 @@ var settingNames = map[string]string{
 	"Limits":              "--user-rate, --user-requests, --user-live-queries and --limited-roles",
 	"AuditAll":            "--audit-all",
 	"Order":               "--insertion-order",
+	"Quotas":              "--quota",
 }
 
 func denied(err error) bool { return exit.HasCode(err, api.CodeNotAllowed) }

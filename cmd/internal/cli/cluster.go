@@ -475,7 +475,8 @@ func moreSettings(c *cli.Context) (s client.Settings, err error) {
 		s.AuditAll = client.AuditAllOff
 	}
 	s.Order = orderOf(c)
-	return s, nil
+	s.Quotas, err = parseQuotas(c.StringSlice("quota"))
+	return s, err
 }
 
 // changedLimits applies the flags to the limits of users. It returns zero if no flag names them.
@@ -516,7 +517,8 @@ Examples:
   idb cluster settings --open-ports refuse        # require TLS and authentication
   idb cluster settings --audit-all                # audit every read and write
   idb cluster settings --audit-retention 8760h --audit-size 4GiB
-  idb cluster settings --user-rate 100 --user-requests 20 --user-live-queries 200`,
+  idb cluster settings --user-rate 100 --user-requests 20 --user-live-queries 200
+  idb cluster settings --quota consumers=4 --quota catalog=1MiB`,
 		Flags: clientFlags(
 			&cli.BoolFlag{Name: "explicit-collections", Usage: "reject writes to collections that do not exist"},
 			&cli.BoolFlag{Name: "insertion-order", Usage: "give new collections insertion order instead of ID order"},
@@ -529,6 +531,7 @@ Examples:
 			&cli.UintFlag{Name: "user-requests", Usage: "`N`: concurrent requests of each user on each node; 0: no limit"},
 			&cli.UintFlag{Name: "user-live-queries", Usage: "`N`: live queries of each user on each node; 0: no limit"},
 			&cli.StringFlag{Name: "limited-roles", Usage: "`ROLE,...`: limit only the users with one of these roles; *: all"},
+			&cli.StringSliceFlag{Name: "quota", Usage: "`NAME=N`: how many of something each user may create, such as collections or consumers"},
 		),
 		Action: func(c *cli.Context) error {
 			if c.IsSet("retention") && c.Duration("retention") < time.Second {
@@ -547,7 +550,7 @@ Examples:
 					return err
 				}
 				if c.IsSet("explicit-collections") || c.IsSet("retention") || more.More() {
-					set.Limits, set.AuditAll, set.Order = more.Limits, more.AuditAll, more.Order
+					set.Limits, set.AuditAll, set.Order, set.Quotas = more.Limits, more.AuditAll, more.Order, more.Quotas
 					set.OpenPorts, set.AuditSeconds, set.AuditBytes = more.OpenPorts, more.AuditSeconds, more.AuditBytes
 					set.RetentionSeconds = uint64(c.Duration("retention") / time.Second) // 0: unchanged
 					if c.IsSet("explicit-collections") {
@@ -563,6 +566,7 @@ Examples:
 					"openPorts": set.OpenPorts.String(), "auditRetentionSeconds": uint64(age / time.Second), "auditBytes": bytes,
 					"userRate": set.Limits.Rate, "userRequests": set.Limits.Concurrent, "userLiveQueries": set.Limits.LiveQueries, "limitedRoles": cmp.Or(set.Limits.Roles, "*"),
 					"auditAll": set.AuditAll == client.AuditAllOn, "insertionOrder": set.Order == client.OrderByInsertion,
+					"quotas": quotasView(set.Quotas),
 				})
 			})
 		},

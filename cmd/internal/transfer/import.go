@@ -515,7 +515,7 @@ func (w *importWorker) settleDiffering(ctx context.Context, items []importItem) 
 func (w *importWorker) settleError(item importItem, err error) error {
 	switch exit.Code(err) {
 	case exit.Refused, exit.Conflict, exit.Limit:
-		if exit.HasCode(err, api.CodeBadCollection) {
+		if exit.HasCode(err, api.CodeBadCollection) || exit.HasCode(err, api.CodeQuotaExceeded) {
 			break
 		}
 		if w.onReject != nil {

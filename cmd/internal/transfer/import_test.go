@@ -417,7 +417,9 @@ func TestImportRefusedByServer(t *testing.T) {
 	if err != nil || counts(m) != "inserted 9 replaced 0 unchanged 0 conflicts 0 bad 1" || len(lines) != 1 || lines[0] != "f:8: c/c/00007: too large" {
 		t.Errorf("error %v, %s, %q", err, counts(m), lines)
 	}
-	for _, code := range []api.Code{api.CodeDiskFull, api.CodeUnavailable, api.CodeOutcomeUnknown, api.CodeBadCollection, api.CodeInternal} {
+	for _, code := range []api.Code{
+		api.CodeDiskFull, api.CodeUnavailable, api.CodeOutcomeUnknown, api.CodeBadCollection, api.CodeInternal, api.CodeQuotaExceeded,
+	} {
 		synctest.Test(t, func(t *testing.T) { // a full disk is waited for, up to the run's timeout
 			s := newMemoryStore()
 			s.refuse = map[string]error{"c/00007": &api.Error{Code: code, Message: "no"}}

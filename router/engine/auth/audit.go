@@ -84,12 +84,12 @@ func sameHost(conn *wire.ConnInfo) bool {
 	return conn.Conn != nil && conn.Conn.LocalAddr() != nil && hostOf(conn.Conn.LocalAddr().String()) == hostOf(conn.Remote)
 }
 
-// WithActor records the caller in the context of a request whose audit record needs it.
+// WithActor records the caller in the context of a request whose audit record or quotas need it.
 func (r *Authorizer) WithActor(ctx context.Context, caller *Principal, kind api.Kind) context.Context {
 	if caller == nil || !kind.Mutates() || kind == api.KindWrite || kind == api.KindCommit && !r.Opts.Placement.View().Audits() {
 		return ctx
 	}
-	return audit.With(ctx, r.Actor(caller), r.auditTime())
+	return audit.With(r.WithQuotas(ctx, caller), r.Actor(caller), r.auditTime())
 }
 
 // auditTime is the time of an audit record. A node has no agreed time of day before it belongs to a cluster

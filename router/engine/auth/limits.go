@@ -26,6 +26,8 @@ type usage struct {
 	bucket      *rate.Limiter
 	requests    uint32 // in progress
 	liveQueries uint32
+
+	transactions uint32 // held open
 }
 
 // minSweep is the number of users up to which idle ones are kept.
@@ -49,7 +51,7 @@ func (all *usages) ofLocked(user string, perSecond uint32, now time.Time) *usage
 
 func (all *usages) sweepLocked(now time.Time) {
 	maps.DeleteFunc(all.byUser, func(_ string, u *usage) bool {
-		return u.requests == 0 && u.liveQueries == 0 && u.bucket.TokensAt(now) >= float64(u.bucket.Burst())
+		return u.requests == 0 && u.liveQueries == 0 && u.transactions == 0 && u.bucket.TokensAt(now) >= float64(u.bucket.Burst())
 	})
 	active := map[string]*usage{} // a map does not shrink
 	maps.Copy(active, all.byUser)

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -105,6 +106,7 @@ func (s *scanExecution) placeLease(ctx context.Context, id placement.GroupID) *a
 	}
 	return s.changeLease(ctx, id, fsm.Command{Lease: &fsm.Lease{
 		ID: s.leaseID(), At: s.from.time, Seconds: uint32(s.from.leased.lasts / time.Second), Quota: leaseQuota, Owner: owner,
+		Holder: auth.LeaseHolder(s.caller, s.view),
 	}})
 }
 

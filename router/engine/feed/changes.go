@@ -358,7 +358,7 @@ func decodePosition(b []byte) (p fsm.ChangePosition, e *api.Error) {
 const maxHold = 10 * 24 * 3600
 
 // Hold serves KindHold.
-func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply, *api.Error) {
+func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest, holder fsm.LeaseHolder) (*api.HoldReply, *api.Error) {
 	v, e := r.ReadyView()
 	subj := router.Subject{}
 	switch {
@@ -400,7 +400,8 @@ func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply
 			}
 			at = run.At
 		}
-		if e := r.LeaseAll(ctx, v, fsm.Command{Lease: &fsm.Lease{ID: id, At: at, Seconds: req.Seconds, Owner: cmp.Or(req.Owner, "a copy")}}); e != nil {
+		lease := fsm.Lease{ID: id, At: at, Seconds: req.Seconds, Owner: cmp.Or(req.Owner, "a copy"), Holder: holder}
+		if e := r.LeaseAll(ctx, v, fsm.Command{Lease: &lease}); e != nil {
 			return nil, e
 		}
 		if req.At == 0 && v.Level >= placement.Level4 { // a rename that the catalog lacks must be after the snapshot

@@ -47,6 +47,8 @@ const (
 
 // watch is the state of one watch request.
 type watch struct {
+	holder fsm.LeaseHolder // of its history lease
+
 	r      *Reader
 	req    *api.WatchRequest
 	scope  feedScope
@@ -72,12 +74,15 @@ func (r *Reader) newWatch(req *api.WatchRequest, viewer Viewer) *watch {
 
 // Watch serves KindWatch. It returns only what the viewer may read.
 func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, viewer Viewer) (*Page, *api.Error) {
-	return r.WatchByID(ctx, req, 0, viewer)
+	return r.WatchByID(ctx, req, 0, viewer, fsm.LeaseHolder{})
 }
 
 // WatchByID is Watch for the documents of one collection, also after a rename. An ID of 0 selects by name.
-func (r *Reader) WatchByID(ctx context.Context, req *api.WatchRequest, id placement.CollectionID, viewer Viewer) (*Page, *api.Error) {
+func (r *Reader) WatchByID(
+	ctx context.Context, req *api.WatchRequest, id placement.CollectionID, viewer Viewer, holder fsm.LeaseHolder,
+) (*Page, *api.Error) {
 	w := r.newWatch(req, viewer)
+	w.holder = holder
 	if id != 0 {
 		w.scope = feedScope{ID: id}
 	}
@@ -267,6 +272,7 @@ func (w *watch) hold(ctx context.Context, from fsm.ChangePosition) *api.Error {
 	lease := func(at hlc.Timestamp) *api.Error {
 		return w.r.LeaseAll(ctx, v, fsm.Command{Lease: &fsm.Lease{
 			ID: fsm.LeaseID{Reader: w.req.Hold.Random}, At: max(at, 1), Seconds: w.req.Seconds, Quota: w.req.Quota, Owner: cmp.Or(w.req.Owner, "a feed"),
+			Holder: w.holder,
 		}})
 	}
 	if e = lease(at); e != nil && e.Code == api.CodeHistoryExpired && at < read {

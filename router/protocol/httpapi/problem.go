@@ -61,6 +61,7 @@ var statuses = map[api.Code]int{
 	api.CodeDocumentTooLarge:    http.StatusRequestEntityTooLarge,
 	api.CodeFrameTooLarge:       http.StatusRequestEntityTooLarge,
 	api.CodeTooManyItems:        http.StatusRequestEntityTooLarge,
+	api.CodeQuotaExceeded:       http.StatusForbidden,
 	api.CodeTooManyRequests:     http.StatusTooManyRequests,
 	api.CodeTooManyConns:        http.StatusTooManyRequests,
 	api.CodeDiskFull:            http.StatusInsufficientStorage,

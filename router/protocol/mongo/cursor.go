@@ -159,15 +159,16 @@ type cursors struct {
 	room    int
 	timeout time.Duration
 
-	mu    sync.Mutex
-	all   map[int64]*cursor
-	bytes int // of all
+	mu     sync.Mutex
+	all    map[int64]*cursor
+	byUser map[string]uint32 // how many of them
+	bytes  int               // of all
 
 	readers sync.WaitGroup // that read ahead
 }
 
 func newCursors(most, room int, timeout time.Duration) *cursors {
-	return &cursors{most: most, room: room, timeout: timeout, all: make(map[int64]*cursor)}
+	return &cursors{most: most, room: room, timeout: timeout, all: make(map[int64]*cursor), byUser: map[string]uint32{}}
 }
 
 func (cs *cursors) len() int {
@@ -185,12 +186,29 @@ func (cs *cursors) keep(c *cursor) (int64, error) {
 		c.from.Close()
 		return 0, refuse(codeMemoryLimit, "this node has %d open cursors, which is the limit (close unused cursors, or read them to the end)", cs.most)
 	}
+	if user, quotas := c.scope.Quotas(); user != "" && cs.byUser[c.user] >= quotas.Cursors {
+		c.from.Close()
+		return 0, refuse(codeQuotaExceeded, "%s", api.ExceededQuota(user, "cursors", quotas.Cursors))
+	}
 	for c.id == 0 || cs.all[c.id] != nil {
 		_, _ = rand.Read(b[:]) // never fails
 		c.id = int64(binary.LittleEndian.Uint64(b[:]) >> 1)
 	}
 	cs.all[c.id] = c
+	cs.byUser[c.user]++
 	return c.id, cs.restLocked(c)
+}
+
+// unlistLocked removes a cursor from those that getMore finds, unless that has been done.
+func (cs *cursors) unlistLocked(c *cursor) {
+	if cs.all[c.id] != c {
+		return
+	}
+	delete(cs.all, c.id)
+	cs.byUser[c.user]--
+	if cs.byUser[c.user] == 0 {
+		delete(cs.byUser, c.user)
+	}
 }
 
 // smallCursor is how many bytes a cursor may hold even if others have used up the memory.
@@ -220,7 +238,7 @@ func (cs *cursors) countLocked(c *cursor, lean bool) {
 
 // forgetLocked closes a cursor that no command uses.
 func (cs *cursors) forgetLocked(c *cursor) {
-	delete(cs.all, c.id)
+	cs.unlistLocked(c)
 	cs.bytes -= c.bytes
 	c.from.Close()
 }
@@ -278,7 +296,7 @@ func (cs *cursors) kill(id int64, user string) bool {
 		c.ahead.cancel()
 	}
 	if c.busy {
-		delete(cs.all, id)
+		cs.unlistLocked(c)
 	} else {
 		cs.forgetLocked(c)
 	}

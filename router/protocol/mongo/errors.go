@@ -75,6 +75,7 @@ const (
 	codeNoTransaction        = 251
 	codeSnapshotTooOld       = 239
 	codeNoMemory             = 292
+	codeQuotaExceeded        = 12501
 	codeOverloaded           = 462
 	codeTooLarge             = 10334
 	codeDuplicateKey         = 11000
@@ -124,7 +125,8 @@ var codeNames = map[int32]string{
 	168: "InvalidPipelineOperator", 197: "InvalidIndexSpecificationOption", 224: "QueryFeatureNotAllowed",
 	codeSnapshotTooOld: "SnapshotTooOld", 241: "ConversionFailure", codeNoTransaction: "NoSuchTransaction",
 	codeNoMemory: "QueryExceededMemoryLimitNoDiskUseAllowed", codeUnsupportedOp: "UnsupportedOpQueryCommand",
-	codeOverloaded: "IngressRequestRateLimitExceeded", codeTooLarge: "BSONObjectTooLarge", codeDuplicateKey: "DuplicateKey",
+	codeQuotaExceeded: "QuotaExceeded",
+	codeOverloaded:    "IngressRequestRateLimitExceeded", codeTooLarge: "BSONObjectTooLarge", codeDuplicateKey: "DuplicateKey",
 	codeTransactionTooOld: "TransactionTooOld", codeIncompleteHistory: "IncompleteTransactionHistory", codeTransactionCommitted: "TransactionCommitted",
 	codeTransactionTooLarge: "TransactionTooLarge",
 	codeViewTooDeep:         "ViewDepthLimitExceeded", codeNotOnView: "CommandNotSupportedOnView", codeOptionNotSupported: "OptionNotSupportedOnView",
@@ -187,6 +189,7 @@ var codes = map[api.Code]struct {
 	api.CodeDocumentTooLarge:   {code: codeTooLarge},
 	api.CodeFrameTooLarge:      {code: codeTooLarge},
 	api.CodeTooManyItems:       {code: codeTransactionTooLarge},
+	api.CodeQuotaExceeded:      {code: codeQuotaExceeded},
 	api.CodeTooDeep:            {code: codeOverflow},
 	api.CodeQueryTooLarge:      {code: codeNoMemory},
 	api.CodeCostExceeded:       {code: codeNoMemory},

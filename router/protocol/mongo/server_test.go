@@ -374,3 +374,13 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestDeleteAcceptsBypassDocumentValidation(t *testing.T) {
+	_, addr := serve(t, Options{})
+	k := dial(t, addr)
+	k.ask(`{"insert":"c","documents":[{"_id":1}],"$db":"d"}`)
+	got := k.ask(`{"delete":"c","deletes":[{"q":{},"limit":0}],"bypassDocumentValidation":true,"$db":"d"}`)
+	if !strings.Contains(got, `"n":1`) {
+		t.Error(got)
+	}
+}

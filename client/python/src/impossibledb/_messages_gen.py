@@ -103,6 +103,7 @@ class Code(enum.IntEnum):
     QUERY_TOO_LARGE = 407
     COST_EXCEEDED = 408
     QUERY_ENDED = 409
+    QUOTA_EXCEEDED = 410
     NOT_LEADER = 500
     STALE_EPOCH = 501
     UNAVAILABLE = 502
@@ -940,6 +941,7 @@ class Settings:
     limits: UserLimits = dataclasses.field(default_factory=lambda: UserLimits())
     audit_all: int = 0
     order: int = 0
+    quotas: UserQuotas = dataclasses.field(default_factory=lambda: UserQuotas())
 
 
 @dataclasses.dataclass(slots=True)
@@ -1022,6 +1024,20 @@ class UserLimits:
     concurrent: int = 0
     live_queries: int = 0
     roles: str = ""
+
+
+@dataclasses.dataclass(slots=True)
+class UserQuotas:
+    collections: int = 0
+    views: int = 0
+    users: int = 0
+    roles: int = 0
+    consumers: int = 0
+    jobs: int = 0
+    catalog_bytes: int = 0
+    leases: int = 0
+    transactions: int = 0
+    cursors: int = 0
 
 
 @dataclasses.dataclass(slots=True)
@@ -1331,7 +1347,7 @@ LAYOUTS: dict[type[Any], str] = {
     SessionQueryRequest: "RequestID FindRequest",
     SessionWriteReply: "bytes uint64 uint64 id *Document uint64 *Error id Cost uint64?",
     SessionWriteRequest: "RequestID string []WriteItem *WriteWhere RequestID *StreamAppend?",
-    Settings: "bool uint64 uint32 uint64 uint64 UserLimits? uint32? uint8?",
+    Settings: "bool uint64 uint32 uint64 uint64 UserLimits? uint32? uint8? UserQuotas?",
     StageRun: "uint32 string bool uint64 uint64 uint64 uint64 uint64 string []IndexUse",
     StreamAppend: "string uint64 bool []NewEvent",
     Topology: "string uint64 uint64 []uint32 []GroupInfo []NodeInfo []CollectionInfo Settings uint32 uint32 []ReplicaInfo []NodeInfo []string []string []RecoveryInfo CopiesInfo []MoveInfo BalanceInfo string?",
@@ -1340,6 +1356,7 @@ LAYOUTS: dict[type[Any], str] = {
     Unique: "[]string",
     User: "string []string",
     UserLimits: "uint32 uint32 uint32 string",
+    UserQuotas: "uint32 uint32 uint32 uint32 uint32 uint32 uint32 uint32 uint32 uint32",
     Validation: "id []Violation uint32 bytes",
     View: "string string bytes bytes",
     Violation: "string string string string bytes",

@@ -107,7 +107,7 @@ messages! {
     SessionQueryRequest { transaction: RequestID, query: FindRequest } []
     SessionWriteReply { token: Box<[u8]>, matched: u64, modified: u64, upserted_id: Id, doc: Option<Box<Document>>, time: u64, error: Option<Box<Error>>, next: Id, cost: Cost } [version: u64]
     SessionWriteRequest { transaction: RequestID, collection: String, items: Vec<WriteItem>, r#where: Option<Box<WriteWhere>>, request_id: RequestID } [append: Option<Box<StreamAppend>>]
-    Settings { explicit_collections: bool, retention_seconds: u64, open_ports: u32, audit_seconds: u64, audit_bytes: u64 } [limits: UserLimits, audit_all: u32, order: u8]
+    Settings { explicit_collections: bool, retention_seconds: u64, open_ports: u32, audit_seconds: u64, audit_bytes: u64 } [limits: UserLimits, audit_all: u32, order: u8, quotas: UserQuotas]
     StageRun { depth: u32, stage: String, shards: bool, r#in: u64, out: u64, bytes: u64, micros: u64, spilled: u64, how: String, uses: Vec<IndexUse> } []
     StreamAppend { stream: String, expected: u64, any_version: bool, events: Vec<NewEvent> } []
     Topology { cluster_id: String, epoch: u64, catalog: u64, owners: Vec<u32>, groups: Vec<GroupInfo>, nodes: Vec<NodeInfo>, collections: Vec<CollectionInfo>, settings: Settings, leaders: u32, level: u32, replicas: Vec<ReplicaInfo>, waiting: Vec<NodeInfo>, drained: Vec<String>, removed: Vec<String>, recoveries: Vec<RecoveryInfo>, copies: CopiesInfo, moves: Vec<MoveInfo>, balance: BalanceInfo } [leader_region: String]
@@ -115,6 +115,7 @@ messages! {
     TxnSearch { index: u32, traits: u8, partition: u32, from: Box<[u8]>, to: Box<[u8]>, at: u64 } []
     Unique { fields: Vec<String> } []
     UserLimits { rate: u32, concurrent: u32, live_queries: u32, roles: String } []
+    UserQuotas { collections: u32, views: u32, users: u32, roles: u32, consumers: u32, jobs: u32, catalog_bytes: u32, leases: u32, transactions: u32, cursors: u32 } []
     Validation { id: Id, violations: Vec<Violation>, omitted: u32, info: Box<[u8]> } []
     View { name: String, on: String, pipeline: Box<[u8]>, collation: Box<[u8]> } []
     Violation { path: String, rule: String, location: String, message: String, value: Box<[u8]> } []
@@ -274,6 +275,7 @@ impl crate::Code {
     pub const QUERY_TOO_LARGE: Self = Self(407);
     pub const COST_EXCEEDED: Self = Self(408);
     pub const QUERY_ENDED: Self = Self(409);
+    pub const QUOTA_EXCEEDED: Self = Self(410);
     pub const NOT_LEADER: Self = Self(500);
     pub const STALE_EPOCH: Self = Self(501);
     pub const UNAVAILABLE: Self = Self(502);
