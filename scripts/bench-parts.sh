@@ -47,6 +47,9 @@ part_transfers() {
     DUR=${DUR:-5s} scripts/compare/compare.sh transfers
 }
 
+# 1,000 and 100,000 upserts by a unique key in one transaction
+part_upserts() { measure cmd/internal/proof/limits UpsertsInTransaction; }
+
 # indexed queries, beside PostgreSQL
 part_queries() {
     need /usr/lib/postgresql/15/bin/initdb
