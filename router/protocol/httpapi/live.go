@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/router"
 )
 
@@ -174,6 +175,23 @@ func (w *liveWriter) result(u *api.LiveUpdate) {
 }
 
 func (w *liveWriter) patch(p *api.LivePatch, shown bool) {
+	if len(p.Doc.Body) <= headroom.LargeDocument {
+		w.encodePatch(p, shown)
+		return
+	}
+	// Subscribers share the document, but each has its own JSON of it.
+	server := w.call.server
+	ctx, share := server.o.Engine.WithShare(server.closing)
+	defer share.Release()
+	w.err = headroom.Await(ctx, len(p.Doc.Body))
+	if w.err == nil {
+		w.encodePatch(p, shown)
+		w.write()
+	}
+	w.buf = nil
+}
+
+func (w *liveWriter) encodePatch(p *api.LivePatch, shown bool) {
 	w.printf(`{"op":%q`, patchNames[p.Op])
 	if p.Op != api.LiveEnter {
 		w.printf(`,"from":%d`, p.From)
