@@ -28,10 +28,10 @@ var (
 )
 
 const (
-	// patience is how long a client waits for a response.
-	patience = 2 * time.Minute
-	// bystanderPatience is the same for the other client.
-	bystanderPatience = 30 * time.Second
+	// requestTimeout is how long a client waits for a response.
+	requestTimeout = 2 * time.Minute
+	// bystanderTimeout is the same for the other client.
+	bystanderTimeout = 30 * time.Second
 )
 
 // trial is one dimension at one size on one surface.
@@ -114,7 +114,7 @@ func (s *server) try(x trial) string {
 	if r.op == opUpdate {
 		s.must(s.http(s.t.Context(), "PUT "+plain+"/documents/d0", `{"p":[1,2,3]}`))
 	}
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), requestTimeout)
 	defer cancel()
 	began, done := time.Now(), make(chan struct{})
 	s.peakMiB.Store(0)
@@ -180,7 +180,7 @@ func isRefusal(err error) bool {
 
 // serveBystander writes and reads a small document.
 func (s *server) serveBystander(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, bystanderPatience)
+	ctx, cancel := context.WithTimeout(ctx, bystanderTimeout)
 	defer cancel()
 	return cmp.Or(s.http(ctx, "PUT test.other/documents/a", `{"n":1}`), s.http(ctx, "GET test.other/documents/a", ""))
 }
