@@ -19,6 +19,8 @@ const (
 	// livePercent is the part of the Go memory limit that live objects may take. The rest is for garbage, and for
 	// the requests that are small or have waited for their budget.
 	livePercent = 70
+	// tightPercent is the part from which on requests read in smaller pages.
+	tightPercent = 40
 	// collectEvery is the least time between two collections that Has starts.
 	collectEvery = time.Second
 )
@@ -31,7 +33,7 @@ var (
 // Has reports whether the heap can grow by some bytes. It may run the garbage collector before it says no, because
 // the size of the live heap is that of the last collection.
 func Has(bytes int64) bool {
-	if fits(bytes) {
+	if fits(bytes, livePercent) {
 		return true
 	}
 	mu.Lock()
@@ -40,15 +42,18 @@ func Has(bytes int64) bool {
 		runtime.GC()
 		collected = time.Now()
 	}
-	return fits(bytes)
+	return fits(bytes, livePercent)
 }
 
 // Limit returns the Go memory limit; math.MaxInt64: there is none.
 func Limit() int64 { return debug.SetMemoryLimit(-1) }
 
-func fits(bytes int64) bool {
+// IsTight reports whether requests should use less memory where they have the choice.
+func IsTight() bool { return !fits(0, tightPercent) }
+
+func fits(bytes int64, percent uint64) bool {
 	samples := [...]metrics.Sample{{Name: "/gc/gomemlimit:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	metrics.Read(samples[:])
 	limit, live := samples[0].Value.Uint64(), samples[1].Value.Uint64()
-	return limit == math.MaxInt64 || live+uint64(bytes) <= limit/100*livePercent
+	return limit == math.MaxInt64 || live+uint64(bytes) <= limit/100*percent
 }
