@@ -45,8 +45,8 @@ func (s *Service) cacheLoop(written uint64) {
 				s.opts.Logger.Warn("placement cache not written", "path", s.opts.Path, "error", err)
 			}
 			written = v.Applied
-			s.restCache(time.Duration(size)*time.Second/cacheRate, func(now *View) bool { return now.Level != v.Level })
-			s.restCache(cacheRest, func(now *View) bool { return len(v.Moves) == 0 || len(now.Moves) == 0 })
+			s.restCache(time.Duration(size)*time.Second/cacheRate, func(now *View) bool { return now.Level != v.Level || gainedUsers(v, now) })
+			s.restCache(cacheRest, func(now *View) bool { return len(v.Moves) == 0 || len(now.Moves) == 0 || gainedUsers(v, now) })
 			continue // also when the service closes: the file gets the last state
 		}
 		select {
@@ -54,6 +54,20 @@ func (s *Service) cacheLoop(written uint64) {
 		case <-s.ctx.Done():
 			return
 		}
+	}
+}
+
+// gainedUsers reports whether the first user was created between two views. The file must have that user at once,
+// because a node that starts with a state without users requires no login.
+func gainedUsers(before, now *View) bool { return len(before.Users) == 0 && len(now.Users) > 0 }
+
+// cacheFirstUser writes the file if the cluster had no users in an earlier view, and has some now.
+func (s *Service) cacheFirstUser(before *View) {
+	if !gainedUsers(before, s.View()) {
+		return
+	}
+	if err := s.RewriteCache(); err != nil {
+		s.opts.Logger.Warn("placement cache not written", "path", s.opts.Path, "error", err)
 	}
 }
 

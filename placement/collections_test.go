@@ -203,6 +203,27 @@ func TestCatalogChangeCost(t *testing.T) {
 	}
 }
 
+// After a crash, a node must not start with a state that requires no login.
+func TestFirstUserIsCachedAtOnce(t *testing.T) {
+	m, _ := indexed(t)
+	state := m.View().fork()
+	state.put(&Collection{ID: 2, Name: string(make([]byte, cacheRate))})
+	synctest.Test(t, func(t *testing.T) {
+		fs := pebblevfs.NewMem()
+		s := NewService(Options{Self: "n9", FS: fs, Path: "TOPOLOGY"})
+		defer s.Close()
+		for i, users := range [][]User{nil, {{User: api.User{Name: "root", Roles: []string{"admin"}}}}} {
+			next := state.fork()
+			next.Applied, next.Users = uint64(i+1), users
+			s.publish(NewView(next))
+			synctest.Wait()
+		}
+		if file, err := readCache(fs, "TOPOLOGY"); err != nil || len(file.Users) != 1 {
+			t.Errorf("the file lacks the user: %v", err)
+		}
+	})
+}
+
 // A large state is not written at each change. The file gets the last one all the same.
 func TestCacheRate(t *testing.T) {
 	m, _ := indexed(t)

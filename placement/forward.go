@@ -33,6 +33,7 @@ func (s *Service) Propose(ctx context.Context, c Command) (*Result, error) {
 			return refuse(api.CodeBadClusterRequest, "the cluster is at level %d, and this requires level %d: %s (upgrade all nodes, then run idb cluster finalize)", v.Level.orFirst(), need, need.Brings()), nil
 		}
 	}
+	defer s.cacheFirstUser(s.View())
 	data := c.Encode()
 	var (
 		delay retryDelay
