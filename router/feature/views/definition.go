@@ -99,6 +99,7 @@ func materialize(ctx context.Context, s *engine.Session, req *api.AlterRequest) 
 		}
 		if view.On == "" && len(view.Pipeline) == 0 {
 			view.On, view.Pipeline = d.On, d.Pipeline
+			ctx = placement.WithPayer(ctx, "") // a user above a quota can still repair the view
 		}
 		change.Action, d.Rebuilt = api.AlterSetPolicy, max(req.RequestID.Time, d.Rebuilt+1)
 	}

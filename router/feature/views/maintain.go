@@ -140,6 +140,7 @@ func (j *viewJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bo
 	}
 	built := w.checkpoint.Basis == j.basis
 	if built && w.checkpoint.Error != "" {
+		_ = j.lease(source).Place(ctx, source.ID, 0, 0) // a rebuild needs no history; after an error the lease expires
 		run.Halted("materialized view " + j.name)
 		run.Wait(api.JobIdle, time.Hour) // a rebuild restarts the job
 		return nil, false, nil

@@ -114,3 +114,41 @@ func TestViewWithoutSourceIsBlocked(t *testing.T) {
 		t.Errorf("%v before the drop, and %v after it", before, after)
 	}
 }
+
+func TestRebuildAboveQuota(t *testing.T) {
+	c, _ := newViewCluster(t)
+	c.Place(placement.Command{SetSettings: &placement.SetSettings{Request: c.RequestID(), Settings: api.Settings{Quotas: api.UserQuotas{CatalogBytes: 1}}}})
+	rebuild := func(view api.View) api.Code {
+		req := &api.AlterRequest{Name: "sums", Action: api.AlterRebuildView, View: view, RequestID: c.RequestID()}
+		_, e := c.engines[0].NewSession(nil).Alter(placement.WithPayer(t.Context(), "ada"), req)
+		return router.CodeOf(router.AsError(e))
+	}
+	larger := api.View{On: "items", Pipeline: routertest.Value(t, `[{"$group":{"_id":"all","sum":{"$sum":"$n"},"count":{"$sum":1}}}]`)}
+	if same, other := rebuild(api.View{}), rebuild(larger); same != api.CodeOK || other != api.CodeQuotaExceeded {
+		t.Errorf("with the same definition: %v; with a larger one: %v", same, other)
+	}
+}
+
+func TestFailedViewReleasesItsLease(t *testing.T) {
+	c, job := newViewCluster(t)
+	view, source, _ := job.current()
+	w, err := job.open(t.Context(), view)
+	if err == nil {
+		err = w.commit(t.Context(), viewCheckpoint{Basis: job.basis, Error: "a division by zero"})
+	}
+	if err == nil {
+		err = job.lease(source).Place(t.Context(), source.ID, uint64(c.engines[0].Opts.Clock.Now()), viewLeaseSeconds)
+	}
+	if live, _ := c.Leases(); err != nil || live == 0 {
+		t.Fatalf("%d leases, %v", live, err)
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	wg.Go(func() { c.engines[0].Jobs.Run(ctx) })
+	routertest.Until(t, "the view is a problem", func() bool { return len(c.engines[0].Jobs.Problems()) > 0 })
+	if live, _ := c.Leases(); live != 0 {
+		t.Errorf("%d leases are left", live)
+	}
+}
