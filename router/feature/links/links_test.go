@@ -294,6 +294,19 @@ func TestEveryReplyReportsOversizeDocuments(t *testing.T) {
 	})
 }
 
+func TestOversizeDocumentsAreAProblem(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, _ *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		eu.write(`items/large {"text":"` + strings.Repeat("x", 63<<10) + `"}`)
+		us.pullFrom(eu, items(api.LinkCollection{}))
+		us.await("the problem is reported", func() bool {
+			return strings.Contains(strings.Join(us.e.Jobs.Problems(), ""), "large documents by link eu")
+		})
+		eu.write(`items/large {}`)
+		us.await("the problem has ended", func() bool { return len(us.e.Jobs.Problems()) == 0 })
+	})
+}
+
 func TestStandby(t *testing.T) {
 	inWorld(t, "main spare", func(t *testing.T, w *world, c ...*cluster) {
 		main, spare := c[0], c[1]

@@ -49,6 +49,7 @@ func (p *puller) run(ctx context.Context) error {
 		err := p.step(ctx)
 		if err == nil || ctx.Err() != nil {
 			p.task.Succeeded("link " + p.link.Name)
+			p.reportOversize()
 			pause = minRetry
 			continue
 		}
@@ -64,6 +65,16 @@ func (p *puller) run(ctx context.Context) error {
 		pause = min(2*pause, maxRetry)
 	}
 	return ctx.Err()
+}
+
+// reportOversize makes the documents that the source cannot send a problem of the node.
+func (p *puller) reportOversize() {
+	part := "the replication of large documents by link " + p.link.Name
+	if p.stored.Oversize {
+		p.task.Failed(part)
+	} else {
+		p.task.Succeeded(part)
+	}
 }
 
 func (p *puller) disconnect() {
