@@ -397,6 +397,18 @@ func TestFollowerUnderConstantCatalogChanges(t *testing.T) {
 	})
 }
 
+func TestUndeliveredSnapshotIsLag(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		c.do(c.admin, api.CodeOK, createRequest("s", &api.SinkSpec{Snapshot: true}))
+		time.Sleep(time.Minute)
+		if i := c.info("s"); i.LagMillis < 59_000 {
+			t.Errorf("a minute after the creation: %+v", i)
+		}
+		defer c.runSinks(0)()
+		c.awaitInfo("s", func(i api.ConsumerInfo) bool { return i.Delivered == 40 && i.LagMillis == 0 })
+	})
+}
+
 func TestSinkOutlastsOutageAndTakeover(t *testing.T) {
 	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
 		const docs = 1500 // two batches

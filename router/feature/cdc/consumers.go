@@ -316,6 +316,9 @@ func (c *consumer) describe(ctx context.Context, viewer *engine.Session) (api.Co
 		}
 		return info, nil
 	}
+	if st.InSnapshot {
+		info.LagMillis = uint64(follow.Age(c.Start, c.e.Opts.Clock).Milliseconds())
+	}
 	for i := range page.Events {
 		if event := &page.Events[i]; st.isPending(event, allSlots) {
 			info.Pending++
