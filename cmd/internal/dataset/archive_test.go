@@ -165,6 +165,11 @@ func TestWorkbookCells(t *testing.T) {
 		{"a merged title", merged(titled, "A1:B1"), `3 {"a":1}`},
 		{"text among numbers", partsOf(number + text + number),
 			`note: column a: 1 cell, "1,5" in line 3, had text among numbers or dates (--types converts or rejects it)`},
+		{"a number among dates", partsOf(`<row><c s="1"><v>45351</v></c></row>` + number),
+			`note: column a: 1 cell, "1" in line 3, had a number among dates (check the format of its cells)`},
+		{"a time among dates", partsOf(`<row><c s="1"><v>45351</v></c></row><row><c s="2"><v>0.75</v></c></row>`).
+			replace("</cellXfs>", `<xf numFmtId="20"/></cellXfs>`),
+			`note: column a: 1 cell, "18:00:00" in line 3, had text among numbers or dates (--types converts or rejects it)`},
 		{"numbers as text", partsOf(text), `note: column a: 1 cell, "1,5" in line 2, had numbers or dates as text (--types converts them)`},
 		{"dates as text", partsOf(text).replace("1,5", "15.03.2024"), "had numbers or dates as text (--types converts them)"},
 		{"words and digits", partsOf(text + strings.Replace(text, "1,5", "x", 1)), `3 {"a":"x"}`},

@@ -49,9 +49,8 @@ type Column struct {
 	omitted  tally // markers such as n/a
 
 	// What the cells of a worksheet were.
-	texts      tally
-	hasNumbers bool // or dates
-	hasWords   bool // a text that spells no number or date
+	texts, numbers, dates tally
+	hasWords              bool // a text that spells no number or date
 }
 
 // typeColumns decides the types that o does not name, and the decimal mark, by

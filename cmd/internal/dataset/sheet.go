@@ -228,11 +228,14 @@ func (s *sheetRows) notes(columns []Column) (notes []string) {
 	for _, c := range columns {
 		switch {
 		case c.texts.count == 0:
-		case c.hasNumbers:
+		case c.numbers.count+c.dates.count > 0:
 			const advice = "--types converts or rejects it"
 			notes = append(notes, fmt.Sprintf("column %s: %s had text among numbers or dates (%s)", c.Name, c.texts, advice))
 		case !c.hasWords:
 			notes = append(notes, fmt.Sprintf("column %s: %s had numbers or dates as text (--types converts them)", c.Name, c.texts))
+		}
+		if c.numbers.count > 0 && c.dates.count > 0 {
+			notes = append(notes, fmt.Sprintf("column %s: %s had a number among dates (check the format of its cells)", c.Name, c.numbers))
 		}
 	}
 	if m := s.merged; m.count > 0 {
@@ -245,14 +248,28 @@ func (s *sheetRows) notes(columns []Column) (notes []string) {
 	return notes
 }
 
+// countCell notes the kind of a cell in a column without a declared type.
+func (c *Column) countCell(kind cellKind, cell string, line int) {
+	switch kind {
+	case numberCell:
+		c.numbers.add(cell, line)
+	case dateCell:
+		c.dates.add(cell, line)
+	case clockCell, durationCell:
+		c.texts.add(cell, line)
+		c.hasWords = true
+	case textCell:
+		c.texts.add(cell, line)
+		c.hasWords = c.hasWords || readingOf(withoutCurrency(cell))&(asPoint|asComma) == 0 && ordersOf(cell) == 0
+	}
+}
+
 // appendCell writes a cell of the last row as its own type. If done is false, the column has another type, and
 // the caller converts the cell's text.
 func (s *sheetRows) appendCell(dst []byte, c *Column, cell string, line int) (out []byte, done bool, err error) {
 	kind := s.kinds[c.cell]
-	c.hasNumbers = c.hasNumbers || kind == numberCell || kind == dateCell
-	if c.Type == "" && kind == textCell {
-		c.texts.add(cell, line)
-		c.hasWords = c.hasWords || readingOf(withoutCurrency(cell))&(asPoint|asComma) == 0 && ordersOf(cell) == 0
+	if c.Type == "" {
+		c.countCell(kind, cell, line)
 	}
 	switch {
 	case kind == formulaCell:
