@@ -90,7 +90,11 @@ func (c *Collection) AddReference(ctx context.Context, r Reference) error {
 	if err != nil {
 		return err
 	}
-	return c.changeReferences(ctx, add)
+	err = c.changeReferences(ctx, add)
+	if e, ok := errors.AsType[*Error](err); ok && !e.Code.Unknown() {
+		e.Message += "; its index " + info.Name + " was created, and remains"
+	}
+	return err
 }
 
 // DropReference removes the reference of a field. Its index stays.

@@ -315,6 +315,6 @@ func (tx *Tx) suggestBatches(err error) error {
 		return err
 	}
 	return amend(tx.backend, err, func(e *api.Error) {
-		e.Message += "; to use several transactions, set InParts in Go or --in-parts on the command line"
+		e.Message += "; to use several transactions, set InParts in Go or --in-parts on the command line (inParts over HTTP)"
 	})
 }

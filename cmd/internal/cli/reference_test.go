@@ -103,6 +103,36 @@ func TestReferenceIsCarried(t *testing.T) {
 	r.says(r.exits(exit.Incomplete, "import other %s/dump/shop.orders.bson", dir), "shop.customers is not part of this import")
 }
 
+func TestRejectedReferenceNamesItsIndex(t *testing.T) {
+	t.Parallel()
+	r, ctx := newRestoreRig(t), t.Context()
+	r.run("put shop.customers bob {}")
+	r.run("put shop.orders o {}")
+	const password = "correct horse battery"
+	login := func(name string) *client.DB {
+		db, err := client.Dial(ctx, strings.TrimPrefix(r.env[0], "IDB_ADDR="), client.WithUser(name, password))
+		r.must(err)
+		t.Cleanup(func() { _ = db.Close() })
+		return db
+	}
+	r.must(r.db.CreateUser(ctx, "root", password, "admin"))
+	root := login("root")
+	role := client.Role{Name: "clerk", Grants: []client.Grant{{Rights: api.RightManage | api.RightRead, On: "shop.*"}}}
+	r.must(root.SetRole(ctx, role), root.CreateUser(ctx, "clerk", password, "clerk"))
+	orders := login("clerk").Collection("shop.orders")
+	for quota := uint32(20); quota < 2000; quota += 20 {
+		r.must(errorOf(root.SetSettings(ctx, client.Settings{Quotas: client.UserQuotas{CatalogBytes: quota}})))
+		err := orders.AddReference(ctx, client.Reference{Field: "customer", To: "shop.customers"})
+		if !exit.HasCode(err, api.CodeQuotaExceeded) {
+			t.Fatalf("with a quota of %d bytes, and no error so far has named the index: %v", quota, err)
+		}
+		if strings.HasSuffix(err.Error(), "its index customer_1 was created, and remains") {
+			return
+		}
+	}
+	t.Error("the index never fits")
+}
+
 func TestReferenceForNarrowRoles(t *testing.T) {
 	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
