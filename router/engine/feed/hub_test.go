@@ -8,10 +8,12 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/placement"
 	. "github.com/impossibledb/idb/router/routertest"
@@ -204,5 +206,29 @@ func TestSubscriptionOrder(t *testing.T) {
 		if _, err := s.Next(ended, 5*time.Second); !errors.Is(err, context.Canceled) {
 			t.Errorf("after the context has ended: %v", err)
 		}
+	}
+}
+
+func TestPanicEndsOnlyTheSharedRead(t *testing.T) {
+	c := NewFakeCluster(t, 1, 1)
+	r := readerOf(c)
+	c.Put("n1", "users", "first", M{})
+	req := api.WatchRequest{Collection: "users", WaitMillis: 5000}
+	req.From = mustWatch(t, r, api.WatchRequest{Collection: "users"}).Until
+	c.Put("n1", "users", "second", M{})
+	var broken atomic.Bool
+	for _, g := range c.Groups {
+		g.Changes = func(read func() (*fsm.ChangesPage, error)) (*fsm.ChangesPage, error) {
+			if !broken.Swap(true) {
+				panic("a secret")
+			}
+			return read()
+		}
+	}
+	if _, e := r.Watch(t.Context(), &req, nil); e == nil || !strings.Contains(e.Message, "the shared read") || r.Panics() != 1 {
+		t.Errorf("after %d panics: %v", r.Panics(), e)
+	}
+	if page := mustWatch(t, r, req); len(page.Events) != 1 {
+		t.Errorf("the next read has %d events", len(page.Events))
 	}
 }

@@ -122,7 +122,7 @@ func TestShortWayHandsOver(t *testing.T) {
 	c := NewFakeCluster(t, 1, 1)
 	c.Put("n1", "users", "u1", M{"name": "x"})
 	n := c.Nodes["n1"]
-	for name, refusal := range map[string]error{"not confirmed": errNoMajority, "not readable": nil} {
+	for name, refusal := range map[string]error{"not confirmed": errNoMajority, "not readable": nil, "a panic in Join": errJoinPanics, "a panic in the read": errReadPanics} {
 		t.Run(name, func(t *testing.T) {
 			var visited atomic.Bool
 			visited.Store(refusal != nil)
@@ -152,11 +152,18 @@ func TestShortWayHandsOver(t *testing.T) {
 			if len(serves) != 1 {
 				t.Errorf("%d requests took the long way", len(serves))
 			}
+			if panics := r.Panics(); (panics > 0) != strings.Contains(name, "panic") {
+				t.Errorf("%d panics", panics)
+			}
 		})
 	}
 }
 
-var errNoMajority = errors.New("no majority")
+var (
+	errNoMajority = errors.New("no majority")
+	errJoinPanics = errors.New("joining panics")
+	errReadPanics = errors.New("reading panics")
+)
 
 // failing is a group that confirms no joined read, or whose machine cannot be
 // visited.
@@ -167,6 +174,13 @@ type failing struct {
 }
 
 func (g failing) Join(read any, answer shardgroup.Joined) bool {
+	switch {
+	case errors.Is(g.refusal, errJoinPanics):
+		panic(g.refusal)
+	case errors.Is(g.refusal, errReadPanics):
+		answer([]any{read}, func([]fsm.ReadKey) fsm.Snapshot { panic(g.refusal) }, nil)
+		return true
+	}
 	answer([]any{read}, func(keys []fsm.ReadKey) fsm.Snapshot {
 		return unvisited{g.Core.Machine.TryRead(keys), g.visited}
 	}, g.refusal)
