@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"regexp"
 	"slices"
@@ -178,11 +179,16 @@ func isRefusal(err error) bool {
 	return ok
 }
 
+// bystanderClient shares no connections with the large requests.
+var bystanderClient = &http.Client{Transport: new(http.Transport)}
+
 // serveBystander writes and reads a small document.
 func (s *server) serveBystander(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, bystanderTimeout)
 	defer cancel()
-	return cmp.Or(s.http(ctx, "PUT test.other/documents/a", `{"n":1}`), s.http(ctx, "GET test.other/documents/a", ""))
+	write := s.httpBy(ctx, bystanderClient, "PUT test.other/documents/a", `{"n":1}`)
+	read := s.httpBy(ctx, bystanderClient, "GET test.other/documents/a", "")
+	return cmp.Or(write, read)
 }
 
 func (s *server) must(err error) {

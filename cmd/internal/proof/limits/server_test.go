@@ -167,6 +167,10 @@ func (s *server) secure() {
 
 // http sends "METHOD PATH". A path without a leading slash is under /v1/collections/.
 func (s *server) http(ctx context.Context, route, body string) error {
+	return s.httpBy(ctx, http.DefaultClient, route, body)
+}
+
+func (s *server) httpBy(ctx context.Context, client *http.Client, route, body string) error {
 	method, path, _ := strings.Cut(route, " ")
 	if path[0] != '/' {
 		path = "/v1/collections/" + path
@@ -179,7 +183,7 @@ func (s *server) http(ctx context.Context, route, body string) error {
 	if token := s.token.Load(); token != nil {
 		r.Header.Set("Authorization", "Bearer "+*token)
 	}
-	response, err := http.DefaultClient.Do(r)
+	response, err := client.Do(r)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/coder/websocket"
@@ -59,8 +60,8 @@ type surface struct {
 var (
 	documentOps = []operation{opFind, opPut, opUpdate}
 	surfaces    = []surface{
-		{"http", append(documentOps, opAggregate, opHTTP), sendHTTP},
-		{"http-transaction", documentOps, sendHTTPTransaction},
+		{"http", append(documentOps, opAggregate, opHTTP), sendHTTP(httpRequest)},
+		{"http-transaction", documentOps, sendHTTP(httpTransaction)},
 		{"http-feed", []operation{opFind}, sendHTTPFeed},
 		{"websocket-live", []operation{opFind}, sendSocketLive},
 		{"mongo", append(documentOps, opAggregate, opMongo), sendMongo(false)},
@@ -68,7 +69,7 @@ var (
 		{"native", append(documentOps, opAggregate), sendNative},
 		{"native-feed", []operation{opFind}, sendNativeFeed},
 		{"native-live", []operation{opFind}, sendNativeLive},
-		{"scim", []operation{opSCIM}, sendHTTP},
+		{"scim", []operation{opSCIM}, sendHTTP(httpRequest)},
 	}
 )
 
@@ -83,24 +84,45 @@ func (r *request) puts(format string) string {
 	return join(max(r.count, 1), func(i int) string { return fmt.Sprintf(format, i, r.body) })
 }
 
-func sendHTTP(ctx context.Context, s *server, r *request) error {
+// sendHTTP encodes a request once for all its copies. Encoding each would stall this process on its new connections
+// for longer than the five seconds that a node waits for headers.
+func sendHTTP(encode func(*request) (route, body string)) func(context.Context, *server, *request) error {
+	var mu sync.Mutex
+	var last *request
+	var route, body string
+	encoded := func(r *request) (string, string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if r != last {
+			last = r
+			route, body = encode(r)
+		}
+		return route, body
+	}
+	return func(ctx context.Context, s *server, r *request) error {
+		route, body := encoded(r)
+		return s.http(ctx, route, body)
+	}
+}
+
+func httpRequest(r *request) (route, body string) {
 	post := "POST " + r.collection
 	switch {
 	case r.op == opFind:
-		return s.http(ctx, post+"/find", `{"limit":10000,`+r.query()+`}`)
+		return post + "/find", `{"limit":10000,` + r.query() + `}`
 	case r.op == opAggregate:
-		return s.http(ctx, post+"/aggregate", `{"pipeline":`+r.body+`}`)
+		return post + "/aggregate", `{"pipeline":` + r.body + `}`
 	case r.op == opPut && r.count == 0:
-		return s.http(ctx, "PUT "+r.collection+"/documents/d0", r.body)
+		return "PUT " + r.collection + "/documents/d0", r.body
 	case r.op == opPut:
-		return s.http(ctx, post+"/bulk", `{"operations":[`+r.puts(`{"put":{"id":"d%d","document":%s}}`)+`]}`)
+		return post + "/bulk", `{"operations":[` + r.puts(`{"put":{"id":"d%d","document":%s}}`) + `]}`
 	case r.op == opUpdate:
-		return s.http(ctx, post+"/update", `{"filter":`+r.filter+`,"update":`+r.body+`}`)
+		return post + "/update", `{"filter":` + r.filter + `,"update":` + r.body + `}`
 	}
-	return s.http(ctx, r.route, r.body)
+	return r.route, r.body
 }
 
-func sendHTTPTransaction(ctx context.Context, s *server, r *request) error {
+func httpTransaction(r *request) (route, body string) {
 	in := `{"collection":"` + r.collection + `",`
 	operations := in + `"find":{"limit":10000,` + r.query() + `}}`
 	switch r.op {
@@ -109,7 +131,7 @@ func sendHTTPTransaction(ctx context.Context, s *server, r *request) error {
 	case opUpdate:
 		operations = in + `"updateWhere":{"filter":` + r.filter + `,"update":` + r.body + `}}`
 	}
-	return s.http(ctx, "POST /v1/transactions", `{"operations":[`+operations+`]}`)
+	return "POST /v1/transactions", `{"operations":[` + operations + `]}`
 }
 
 // sendHTTPFeed reads the changes that have filled a collection, through a consumer group if the filter is long.
