@@ -97,6 +97,8 @@ type frameReader struct {
 	max int // largest frame, its length field included
 	// stranger says, for a large frame, whether its sender still has to log in; nil: nobody has to.
 	stranger func() bool
+	// reserve is called with the length of a body before that is read, and may wait; nil: nobody counts.
+	reserve func(bytes int)
 
 	buf        []byte
 	start, end int // unread bytes in buf
@@ -135,6 +137,9 @@ func (r *frameReader) next(f *Frame) error {
 		return badFrame(api.CodeNotLoggedIn, f.Request, "%d bytes from a client that has not logged in, at most %d are accepted (log in first)", length+lengthBytes, maxStrange)
 	}
 	r.start += FrameOverhead
+	if r.reserve != nil {
+		r.reserve(int(length) - headBytes)
+	}
 	body, err := r.body(int(length) - headBytes)
 	if err != nil {
 		return err

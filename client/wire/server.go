@@ -66,7 +66,8 @@ type ServerOptions struct {
 	// service; past it no new frames are read from it. Zero means 32 MiB.
 	MaxConnBytes int64
 	// MaxRequestBytes bounds those of all connections together; past it no new
-	// frames are read from connections that have more than 256 KiB in service.
+	// frames are read from connections that have more than 256 KiB in service,
+	// nor any frame of a client that is larger than that.
 	// Zero means 256 MiB.
 	MaxRequestBytes int64
 	// MaxConnAnswerBytes bounds the answers that are ready and wait, beyond
@@ -169,6 +170,7 @@ type Server struct {
 	workers  *workers.Pool[task]
 
 	requestBytes atomic.Int64  // bodies in service
+	turn         chan struct{} // holds a token while no large frame waits for requestBytes to fall
 	answers      pressure      // bytes of answers that wait for their clients
 	inFlight     atomic.Int64  // requests in service
 	accepted     atomic.Uint64 // connections ever
@@ -197,8 +199,10 @@ func NewServer(o ServerOptions) *Server {
 		answers:  pressure{max: o.MaxAnswerBytes},
 		sessions: make(map[*session]struct{}),
 		stop:     make(chan struct{}),
+		turn:     make(chan struct{}, 1),
 		workers:  workers.New(task.do),
 	}
+	s.turn <- struct{}{}
 	s.starter, _ = o.Handler.(Starter)
 	s.ender, _ = o.Handler.(Ender)
 	s.finisher, _ = o.Handler.(Finisher)

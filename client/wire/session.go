@@ -33,6 +33,8 @@ type session struct {
 	tooMany bool // over MaxConns: refuse it
 	began   time.Time
 
+	reserved int64 // for the frame that is being read; owned by the reading goroutine
+
 	mu       sync.Mutex
 	open     map[uint64]*inFlight
 	pace     pace
@@ -126,6 +128,10 @@ func (ss *session) read() error {
 	if ss.server.o.Stranger != nil && !ss.info.Peer {
 		ss.in.stranger = func() bool { return ss.server.o.Stranger(&ss.info) }
 	}
+	if !ss.info.Peer {
+		ss.in.reserve = ss.reserve
+	}
+	defer ss.unreserve()
 	ss.greeted.Store(true)
 	for {
 		if !ss.in.buffered() {
@@ -139,6 +145,8 @@ func (ss *session) read() error {
 		if err := ss.take(&f); err != nil {
 			return err
 		}
+		ss.unreserve()
+		f = Frame{} // an idle connection must not keep its last body
 	}
 }
 
@@ -157,59 +165,6 @@ func (ss *session) next(f *Frame) error {
 		return &refusedError{f.Kind, 0, api.Refuse(api.CodeBadRequest, "frame: request ID 0 stands for the connection, requests begin at 1")}
 	}
 	return nil
-}
-
-// fairShare is how many bytes of requests a connection may have in service
-// when all connections together have too many.
-const fairShare = 256 << 10
-
-// signEvery is how often a client that is held back gets a sign of life. Clients give a connection up
-// after some seconds without one.
-const signEvery = 500 * time.Millisecond
-
-// waitForRoom holds back the reading while the client is slow to take its
-// answers, or has too much in service. What others have in service holds back
-// only those that have much themselves.
-func (ss *session) waitForRoom() error {
-	for room := ss.out.full(); room != nil; room = ss.out.full() {
-		<-room // closed also when the connection fails
-	}
-	if !ss.overloaded() {
-		return nil
-	}
-	ss.heldBack.Store(true)
-	defer ss.heldBack.Store(false)
-	signs := time.NewTicker(signEvery)
-	defer signs.Stop()
-	for ss.overloaded() {
-		select {
-		case <-ss.freed:
-		case <-signs.C:
-			if ss.info.Peer || ss.info.Hello.Signs {
-				_, _ = ss.out.send(&Frame{Kind: api.KindPing, Flags: FlagResponse, Request: api.SignOfLife}) // a failure ends the reading
-			}
-		case <-ss.gone:
-			return nil // the next read says why
-		}
-	}
-	return nil
-}
-
-func (ss *session) overloaded() bool {
-	o, mine := &ss.server.o, ss.bytes.Load()
-	return mine > o.MaxConnBytes || mine > fairShare && ss.server.requestBytes.Load() > o.MaxRequestBytes
-}
-
-// finished counts a request out.
-func (ss *session) finished(bytes int) {
-	ss.bytes.Add(-int64(bytes))
-	ss.server.finished(bytes)
-	if ss.heldBack.Load() {
-		select {
-		case ss.freed <- struct{}{}:
-		default:
-		}
-	}
 }
 
 // hello answers the first frame.

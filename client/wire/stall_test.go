@@ -510,3 +510,37 @@ func TestHeldBackIsNoSilence(t *testing.T) {
 		all.Wait()
 	})
 }
+
+// Many connections with one large request each wait, for longer than a stalled one is kept.
+func TestLargeFramesWait(t *testing.T) {
+	const size, clients = 1 << 20, 20
+	var serving, most atomic.Int32
+	handler := HandlerFunc(func(_ context.Context, _ *Request, resp *Responder) {
+		most.Store(max(most.Load(), serving.Add(1)))
+		time.Sleep(30 * time.Second)
+		serving.Add(-1)
+		_ = resp.Reply(nil)
+	})
+	bubble(t, ServerOptions{Handler: handler, MaxRequestBytes: 3 * size}, func(t *testing.T, s *Server, connect func() (net.Conn, <-chan struct{})) {
+		var all sync.WaitGroup
+		for range clients {
+			nc, _ := connect()
+			greet(t, nc)
+			all.Go(func() {
+				defer nc.Close()
+				_, _ = nc.Write(AppendFrame(nil, &Frame{Kind: api.KindWrite, Request: 1, Body: make([]byte, size)}))
+				if f, err := ReadFrame(nc, api.MaxFrameBytes); err != nil || f.Flags != FlagResponse {
+					t.Errorf("%+v, %v", f, err)
+				}
+			})
+		}
+		all.Wait()
+		half, ended := connect()
+		greet(t, half)
+		_, _ = half.Write(AppendFrame(nil, &Frame{Kind: api.KindWrite, Request: 1, Body: make([]byte, size)})[:size/2])
+		<-ended
+		if left := s.Stats().RequestBytes; most.Load() > 4 || left != 0 {
+			t.Errorf("%d requests at once; %d bytes stay counted", most.Load(), left)
+		}
+	})
+}

@@ -1,0 +1,103 @@
+package wire
+
+import (
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+// fairShare is how many bytes of requests a connection may have in service
+// when all connections together have too many.
+const fairShare = 256 << 10
+
+// signEvery is how often a client that is held back gets a sign of life. Clients give a connection up
+// after some seconds without one.
+const signEvery = 500 * time.Millisecond
+
+// waitForRoom holds back the reading while the client is slow to take its
+// answers, or has too much in service. What others have in service holds back
+// only those that have much themselves.
+func (ss *session) waitForRoom() error {
+	for room := ss.out.full(); room != nil; room = ss.out.full() {
+		<-room // closed also when the connection fails
+	}
+	if !ss.overloaded() {
+		return nil
+	}
+	ss.heldBack.Store(true)
+	defer ss.heldBack.Store(false)
+	signs := time.NewTicker(signEvery)
+	defer signs.Stop()
+	for ss.overloaded() && await(ss, signs, ss.freed) {
+	}
+	return nil
+}
+
+func (ss *session) sendSign() {
+	if ss.info.Peer || ss.info.Hello.Signs {
+		_, _ = ss.out.send(&Frame{Kind: api.KindPing, Flags: FlagResponse, Request: api.SignOfLife}) // a failure ends the reading
+	}
+}
+
+// reservePoll is how often the first waiting frame checks whether the server has room.
+const reservePoll = 5 * time.Millisecond
+
+// reserve counts the body of a large frame before it is read, until unreserve. While the server has too many
+// bytes in service, such frames wait and take turns. Otherwise each connection could hold one.
+func (ss *session) reserve(bytes int) {
+	s := ss.server
+	if bytes <= fairShare {
+		return
+	}
+	signs := time.NewTicker(signEvery)
+	defer signs.Stop()
+	if !await(ss, signs, s.turn) {
+		return
+	}
+	defer func() { s.turn <- struct{}{} }()
+	for s.requestBytes.Load() > s.o.MaxRequestBytes {
+		if !await(ss, signs, time.After(reservePoll)) {
+			return
+		}
+	}
+	ss.reserved = int64(bytes)
+	s.requestBytes.Add(ss.reserved)
+}
+
+func (ss *session) unreserve() {
+	if ss.reserved > 0 {
+		ss.server.requestBytes.Add(-ss.reserved)
+		ss.reserved = 0
+	}
+}
+
+// await receives from a channel, and sends signs of life meanwhile. It returns false if the connection ends first.
+func await[T any](ss *session, signs *time.Ticker, ready <-chan T) bool {
+	for {
+		select {
+		case <-ready:
+			return true
+		case <-signs.C:
+			ss.sendSign()
+		case <-ss.gone:
+			return false // the next read says why
+		}
+	}
+}
+
+func (ss *session) overloaded() bool {
+	o, mine := &ss.server.o, ss.bytes.Load()
+	return mine > o.MaxConnBytes || mine > fairShare && ss.server.requestBytes.Load() > o.MaxRequestBytes
+}
+
+// finished counts a request out.
+func (ss *session) finished(bytes int) {
+	ss.bytes.Add(-int64(bytes))
+	ss.server.finished(bytes)
+	if ss.heldBack.Load() {
+		select {
+		case ss.freed <- struct{}{}:
+		default:
+		}
+	}
+}
