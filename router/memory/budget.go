@@ -24,7 +24,7 @@ type Budget struct {
 	Documents *Pool
 
 	// No request waits for these.
-	Pages        *Pool // what scans and finds gather for one response
+	Pages        *Pool // what scans, finds and feeds gather for one response
 	Batches      *Pool // responses of MongoDB's cursors
 	Results      *Pool // results of HTTP requests, while they are small or wait for LargeResults
 	Operators    *Pool // what sorts, groups, joins and other stages hold
@@ -100,6 +100,16 @@ func (p *Pool) Grant(want, least int64) int64 {
 	bytes := min(want, max(p.free, least))
 	p.free -= bytes
 	return bytes
+}
+
+// GrantPage charges a page of a result, or at least an eighth of it, and returns the charge. It also considers the
+// heap, because cursors and responses keep their pages after the charge has ended.
+func (p *Pool) GrantPage(bytes int64) int64 {
+	least := max(bytes/8, 1)
+	if headroom.IsTight() {
+		return p.Grant(least, least)
+	}
+	return p.Grant(bytes, least)
 }
 
 // Wait charges bytes as soon as they are free. It returns false if ctx ends first. The caller must hold

@@ -13,7 +13,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/access"
-	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
@@ -72,11 +71,7 @@ func (r *Executor) Scan(ctx context.Context, caller *auth.Principal, req *api.Sc
 // chargePage charges the buffers of one response to the node's budget. It does not wait, because a client that
 // reads slowly would block others. If memory is short, the buffers are to be halved shrink times, at most three.
 func (r *Executor) chargePage(bytes int64) (charged int64, shrink int) {
-	least, want := max(bytes/8, 1), bytes
-	if headroom.IsTight() { // cursors keep their pages after the charge has ended
-		want = least
-	}
-	charged = r.Memory.Pages.Grant(want, least)
+	charged = r.Memory.Pages.GrantPage(bytes)
 	return charged, min(bits.Len64(uint64((bytes-1)/charged)), 3)
 }
 

@@ -190,8 +190,11 @@ func (r *Reader) everNamed(ctx context.Context, v *placement.View, req *api.Chan
 func (r *Reader) groupChanges(ctx context.Context, v *placement.View, q *changesRequest, subj router.Subject) ([]*fsm.ChangesPage, *api.Error) {
 	pages := make([]*fsm.ChangesPage, len(v.Groups))
 	errs := make([]*api.Error, len(v.Groups))
+	charged := r.Memory.Pages.GrantPage(int64(q.MaxBytes * len(v.Groups)))
+	defer r.Memory.Pages.Release(charged)
 	r.Parallel(len(v.Groups), func(i int) {
 		one := *q
+		one.MaxBytes = max(int(charged)/len(v.Groups), 1)
 		one.group, one.Partitions = v.Groups[i].ID, v.PartitionsOf(v.Groups[i].ID)
 		read := func() (*changesResponse, *api.Error) { return r.changes.Do(ctx, v, subj, &one) }
 		page, e := headroom.Read(ctx, read, largestChange)

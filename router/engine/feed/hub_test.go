@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/memory"
 	. "github.com/impossibledb/idb/router/routertest"
 )
 
@@ -230,5 +231,25 @@ func TestPanicEndsOnlyTheSharedRead(t *testing.T) {
 	}
 	if page := mustWatch(t, r, req); len(page.Events) != 1 {
 		t.Errorf("the next read has %d events", len(page.Events))
+	}
+}
+
+func TestFeedPagesShrink(t *testing.T) {
+	c := NewFakeCluster(t, 1, 1)
+	r := readerOf(c)
+	c.Put("n1", "users", "first", M{})
+	req := api.WatchRequest{Collection: "users", MaxBytes: 1 << 20}
+	req.From = mustWatch(t, r, req).Until
+	for i := range 15 {
+		c.Put("n1", "users", fmt.Sprint(i), M{"pad": strings.Repeat("x", 60<<10)})
+	}
+	c.Put("n1", "users", "end", M{})
+	roomy := mustWatch(t, r, req).Events
+	r.Memory.Pages = memory.NewPool(0)
+	if short := len(mustWatch(t, r, req).Events); len(roomy) != 16 || short == 0 || short > 4 {
+		t.Errorf("a page has %d events, and %d without memory", len(roomy), short)
+	}
+	if all := drain(t, r, req); !reflect.DeepEqual(all, roomy) {
+		t.Errorf("the small pages have %d events", len(all))
 	}
 }
