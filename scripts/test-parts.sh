@@ -127,11 +127,19 @@ part_queries() {
 # two clusters that differ only in hidden data give the same results for 100,000 random requests
 part_noninterference() { gotest $proof/noninterference -seeds 200; }
 
-# 1,000 requests that are large in one dimension, on a node with 2 GiB of memory
-part_limits() { IDB_TEST_BINARY=$PWD/bin/idb gotest $proof/limits -requests 2000 -half 1; }
+limits() { IDB_TEST_BINARY=$PWD/bin/idb gotest $proof/limits -requests 2000 -quarter "$1"; }
 
-# the other 1,000
-part_limits-2() { IDB_TEST_BINARY=$PWD/bin/idb gotest $proof/limits -requests 2000 -half 2; }
+# 500 requests that are large in one dimension, on a node with 2 GiB of memory
+part_limits() { limits 1; }
+
+# the second 500
+part_limits-2() { limits 2; }
+
+# the third 500
+part_limits-3() { limits 3; }
+
+# the last 500
+part_limits-4() { limits 4; }
 
 # real nodes under mixed load and random kills for ten minutes
 part_soak() { make soak; }

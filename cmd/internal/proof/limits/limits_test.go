@@ -24,7 +24,7 @@ import (
 
 var (
 	requests = flag.Int("requests", 0, "how many large requests to send")
-	half     = flag.Int("half", 0, "1 or 2: send only that half of them")
+	quarter  = flag.Int("quarter", 0, "1 to 4: send only that quarter of them")
 	only     = flag.String("only", "", "a pattern that selects DIMENSION/SURFACE")
 )
 
@@ -62,7 +62,7 @@ func allTrials() (all []trial) {
 // generate returns every trial at its limit, and then at sizes down to a thousandth of that.
 func generate(random *rand.Rand, all []trial, count int) (trials []trial) {
 	for i := range count {
-		if *half != 0 && i%2 != *half-1 {
+		if *quarter != 0 && i%4 != *quarter-1 {
 			continue
 		}
 		x := all[i%len(all)]
@@ -82,8 +82,11 @@ func TestLargeRequests(t *testing.T) {
 	}
 	s := newServer(t, os.Getenv("IDB_TEST_BINARY"))
 	s.createCollections()
-	// At size 1 a request must succeed, so that no refusal is that of a malformed one.
-	trials := slices.Concat(allTrials(), generate(rand.New(rand.NewPCG(testutil.Seed(t), 0)), allTrials(), *requests))
+	generated := generate(rand.New(rand.NewPCG(testutil.Seed(t), 0)), allTrials(), *requests)
+	trials := generated
+	if *quarter <= 1 { // at size 1 a request must succeed, so that no refusal is that of a malformed one
+		trials = slices.Concat(allTrials(), generated)
+	}
 	isSCIM := func(x trial) bool { return x.op == opSCIM }
 	outcomes := map[string]int{}
 	for _, x := range slices.DeleteFunc(slices.Clone(trials), isSCIM) {
@@ -100,7 +103,7 @@ func TestLargeRequests(t *testing.T) {
 			outcomes[s.try(x)]++
 		}
 	}
-	t.Logf("%d at size 1 and %d generated requests: %v", len(allTrials()), len(trials)-len(allTrials()), outcomes)
+	t.Logf("%d at size 1 and %d generated requests: %v", len(trials)-len(generated), len(generated), outcomes)
 
 	s.kill()
 	s.start()
@@ -132,8 +135,16 @@ func (s *server) try(x trial) string {
 		}
 	})
 	errs := make([]error, max(r.copies, 1))
+	var encoding sync.WaitGroup
+	encoding.Add(len(errs))
 	for i := range errs {
 		senders.Go(func() {
+			r := r
+			r.encoded = sync.OnceFunc(func() {
+				encoding.Done()
+				encoding.Wait()
+			})
+			defer r.encoded()
 			errs[i] = x.surface.send(ctx, s, &r)
 			// While many responses wait, the node drops a client that stalls for a second, as one of so many on
 			// the node's own cores can. The clients of the native protocol then repeat a read.
@@ -235,7 +246,7 @@ func (s *server) createCollections() {
 	s.must(s.http(ctx, "PUT test.events", `{"type":"streams"}`))
 	s.numbers = map[string]uint32{}
 	for _, name := range []string{plain, multikey, wildcard, unique, places, texts, checked} {
-		s.must(callNative(ctx, s, api.KindCollection, &api.CollectionRequest{Name: name}, nil, func(part []byte) error {
+		s.must(new(request).callNative(ctx, s, api.KindCollection, &api.CollectionRequest{Name: name}, nil, func(part []byte) error {
 			var info api.CollectionInfo
 			err := api.Decode(part, &info)
 			s.numbers[name] = info.ID

@@ -12,7 +12,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/coder/websocket"
@@ -44,6 +43,10 @@ type request struct {
 	body, route              string
 	count                    int
 	copies                   int // that are sent at once, on their own connections
+
+	// encoded waits until all copies are encoded. Otherwise that work stalls this process on the first connections,
+	// for longer than the five seconds that a node waits for a hello or for headers. It may be nil.
+	encoded func()
 }
 
 // refusal is an error that says why the node has not executed a request.
@@ -84,23 +87,16 @@ func (r *request) puts(format string) string {
 	return join(max(r.count, 1), func(i int) string { return fmt.Sprintf(format, i, r.body) })
 }
 
-// sendHTTP encodes a request once for all its copies. Encoding each would stall this process on its new connections
-// for longer than the five seconds that a node waits for headers.
-func sendHTTP(encode func(*request) (route, body string)) func(context.Context, *server, *request) error {
-	var mu sync.Mutex
-	var last *request
-	var route, body string
-	encoded := func(r *request) (string, string) {
-		mu.Lock()
-		defer mu.Unlock()
-		if r != last {
-			last = r
-			route, body = encode(r)
-		}
-		return route, body
+func (r *request) awaitCopies() {
+	if r.encoded != nil {
+		r.encoded()
 	}
+}
+
+func sendHTTP(encode func(*request) (route, body string)) func(context.Context, *server, *request) error {
 	return func(ctx context.Context, s *server, r *request) error {
-		route, body := encoded(r)
+		route, body := encode(r)
+		r.awaitCopies()
 		return s.http(ctx, route, body)
 	}
 }
@@ -264,6 +260,7 @@ func sendMongo(inTransaction bool) func(context.Context, *server, *request) erro
 		defer cancel()
 		c, local := new(mongoConn), *r
 		c.dial = func() (net.Conn, error) {
+			r.awaitCopies()
 			nc, err := new(net.Dialer).DialContext(ctx, "tcp", s.addr(3))
 			if err == nil {
 				context.AfterFunc(ctx, func() { _ = nc.Close() })
@@ -317,20 +314,20 @@ func sendNative(ctx context.Context, s *server, r *request) error {
 	var e encoder
 	switch r.op {
 	case opFind:
-		return callNative(ctx, s, api.KindFind, new(e.find(r)), e.err, nil)
+		return r.callNative(ctx, s, api.KindFind, new(e.find(r)), e.err, nil)
 	case opAggregate:
-		return callNative(ctx, s, api.KindAggregate, &api.AggregateRequest{Collection: r.collection, Pipeline: e.value(r.body)}, e.err, nil)
+		return r.callNative(ctx, s, api.KindAggregate, &api.AggregateRequest{Collection: r.collection, Pipeline: e.value(r.body)}, e.err, nil)
 	case opUpdate:
 		where := &api.WriteWhere{Query: e.find(r)}
 		where.Query.Collection, where.Query.Update = "", e.value(r.body)
 		req := &api.SessionWriteRequest{Collection: r.collection, Where: where, RequestID: newRequestID()}
-		return callNative(ctx, s, api.KindSessionWrite, req, e.err, nil)
+		return r.callNative(ctx, s, api.KindSessionWrite, req, e.err, nil)
 	}
 	req, body := &api.WriteRequest{Collection: r.collection, Number: s.numbers[r.collection]}, e.value(r.body)
 	for i := range max(r.count, 1) {
 		req.Items = append(req.Items, api.WriteItem{RequestID: newRequestID(), Op: api.OpPut, ID: "d" + strconv.Itoa(i), Body: body})
 	}
-	return callNative(ctx, s, api.KindWrite, req, e.err, func(part []byte) error {
+	return r.callNative(ctx, s, api.KindWrite, req, e.err, func(part []byte) error {
 		var reply api.WriteReply
 		err := api.Decode(part, &reply)
 		for _, result := range reply.Results {
@@ -345,13 +342,13 @@ func sendNative(ctx context.Context, s *server, r *request) error {
 func sendNativeFeed(ctx context.Context, s *server, r *request) error {
 	var e encoder
 	req := &api.WatchRequest{Collection: r.collection, Filter: e.value(r.filter), After: uint64(s.began), MaxEvents: api.MaxItems}
-	return callNative(ctx, s, api.KindWatch, req, e.err, nil)
+	return r.callNative(ctx, s, api.KindWatch, req, e.err, nil)
 }
 
 func sendNativeLive(ctx context.Context, s *server, r *request) error {
 	var e encoder
 	req := &api.LiveRequest{Add: []api.LiveQuery{{ID: 1, Find: e.find(r)}}, WaitMillis: 60_000}
-	return callNative(ctx, s, api.KindLive, req, e.err, func(part []byte) error {
+	return r.callNative(ctx, s, api.KindLive, req, e.err, func(part []byte) error {
 		var page api.LivePage
 		err := api.Decode(part, &page)
 		if len(page.Updates) > 0 && page.Updates[0].Error != nil {
@@ -362,10 +359,14 @@ func sendNativeLive(ctx context.Context, s *server, r *request) error {
 }
 
 // callNative sends one request on a new connection, unless its encoding has failed.
-func callNative(ctx context.Context, s *server, kind api.Kind, req api.Message, encoding error, each func(part []byte) error) error {
+func (r *request) callNative(
+	ctx context.Context, s *server, kind api.Kind, req api.Message, encoding error, each func(part []byte) error,
+) error {
 	if encoding != nil {
 		return encoding
 	}
+	body := api.Append(nil, req)
+	r.awaitCopies()
 	nc, err := new(net.Dialer).DialContext(ctx, "tcp", s.addr(0))
 	if err != nil {
 		return err
@@ -378,7 +379,7 @@ func callNative(ctx context.Context, s *server, kind api.Kind, req api.Message, 
 	if each == nil {
 		each = func([]byte) error { return nil }
 	}
-	err = c.Stream(ctx, kind, api.Append(nil, req), each)
+	err = c.Stream(ctx, kind, body, each)
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Code != api.CodeInternal && !e.Code.Unknown() {
 		return refusal(fmt.Sprintf("%.600s", e.Message))
 	}
