@@ -122,7 +122,9 @@ func TestShortWayHandsOver(t *testing.T) {
 	c := NewFakeCluster(t, 1, 1)
 	c.Put("n1", "users", "u1", M{"name": "x"})
 	n := c.Nodes["n1"]
-	for name, refusal := range map[string]error{"not confirmed": errNoMajority, "not readable": nil, "a panic in Join": errJoinPanics, "a panic in the read": errReadPanics} {
+	for name, refusal := range map[string]error{
+		"not confirmed": errNoMajority, "not readable": nil, "a panic in Join": errJoinPanics, "a panic in the read": errReadPanics,
+	} {
 		t.Run(name, func(t *testing.T) {
 			var visited atomic.Bool
 			visited.Store(refusal != nil)
