@@ -44,8 +44,6 @@ type references struct {
 	affected int
 	searches []search
 	searched map[string]bool // the collections
-	widened  bool            // see widenSearches
-	deletes  int             // of the request
 
 	required  map[docKey]link                                  // the targets in the read set
 	consulted map[placement.CollectionID]*placement.Collection // the collections whose references were used
@@ -256,7 +254,6 @@ func (t *Transaction) enforceReferences(ctx context.Context, v *placement.View, 
 			}
 		}
 	}
-	r.deletes = len(deleted)
 	err := r.applyActions(ctx, deleted)
 	if err == nil {
 		err = r.requireTargets()
@@ -447,10 +444,7 @@ func (t *Transaction) ReferenceConflict(ctx context.Context, c *txn.Conflict) er
 	if r == nil {
 		return nil
 	}
-	key := docKey{t.names[c.Collection], c.ID}
-	if unique.IsEntries(c.Collection) {
-		key.id = t.entries[entryName(&unique.Held{In: c.Collection, Entry: c.ID})].id
-	}
+	key := t.documentOf(c)
 	l, required := r.required[key]
 	d := r.byKey[key]
 	switch {
@@ -458,16 +452,37 @@ func (t *Transaction) ReferenceConflict(ctx context.Context, c *txn.Conflict) er
 		return cmp.Or(r.outdated(ctx), error(l.missing()))
 	case c.Code == api.CodeDuplicateValue && d != nil && d.changed:
 		return d.duplicateNull()
-	case !required && !r.searched[key.collection] || r.written[key]:
+	case !r.hasAdded(key):
 		return nil
 	case c.Code == api.CodeStaleEpoch || c.Code == api.CodeCollectionNotFound:
 		return api.Refuse(api.CodeStaleEpoch, "the collection %s has changed", key.collection)
-	case c.Code == api.CodeTxnConflict && r.widened && r.deletes > 1 && t.req.Attempt >= orderedFrom:
-		return api.Refuse(api.CodeTooManyItems, "%s: too many referenced documents are deleted at once while others write there (split the transaction)", key.collection)
 	case c.Code == api.CodeTxnConflict:
-		return api.Refuse(c.Code, "%s: another transaction writes a document that a reference depends on (run the transaction again)", key.collection)
+		return conflictIn(key.collection)
 	}
 	return nil
+}
+
+// documentOf returns the document of a conflict, which may be on one of its index entries.
+func (t *Transaction) documentOf(c *txn.Conflict) docKey {
+	key := docKey{t.names[c.Collection], c.ID}
+	if unique.IsEntries(c.Collection) {
+		key.id = t.entries[entryName(&unique.Held{In: c.Collection, Entry: c.ID})].id
+	}
+	return key
+}
+
+// hasAdded reports whether references may have added a document to the transaction. r may be nil.
+func (r *references) hasAdded(key docKey) bool {
+	if r == nil || r.written[key] {
+		return false
+	}
+	_, required := r.required[key]
+	return required || r.searched[key.collection]
+}
+
+// conflictIn does not name the document, because the user may be unable to read it.
+func conflictIn(collection string) *api.Error {
+	return api.Refuse(api.CodeTxnConflict, "%s: another transaction writes a document that a reference depends on (run the transaction again)", collection)
 }
 
 func (d *evaluatedDoc) duplicateNull() *Violation {

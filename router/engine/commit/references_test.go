@@ -353,6 +353,46 @@ func TestReferenceAddedAfterSearch(t *testing.T) {
 	})
 }
 
+// deleteCustomers sends one attempt of a transaction that deletes two customers.
+func (c related) deleteCustomers(attempt uint32) error {
+	req := api.CommitRequest{ID: c.RequestID(), Attempt: attempt, Collections: []api.TxnCollection{{
+		Name: "customers", Number: uint32(c.collection("customers").ID),
+		Writes: []api.WriteItem{{Op: api.OpDelete, ID: "a"}, {Op: api.OpDelete, ID: "b"}},
+	}}}
+	return c.Serve("n1", api.KindCommit, &req, new(api.CommitReply))
+}
+
+const referenceConflict = "orders: another transaction writes a document that a reference depends on"
+
+// A search depends on its whole collection if a leader is missing for a moment. That is no reason to split the
+// transaction, however often it has run.
+func TestReferenceConflictOfWideSearch(t *testing.T) {
+	c := newRelated(t, "customers", "orders")
+	c.refer("orders", "customer", "customers", reference.Cascade)
+	c.must(`customers/a {}`, `customers/b {}`, `orders/1 {"customer":"a"}`)
+	commits := Component[*commit.Committer](c.Nodes["n1"].Router)
+	find := commits.Find
+	commits.Find = func(ctx context.Context, caller *auth.Principal, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
+		page, e := find(ctx, caller, req, send)
+		if e == nil {
+			page.Narrow, page.Searches, page.IDs = false, nil, nil
+		}
+		c.must(`orders/unrelated {}`)
+		return page, e
+	}
+	c.fails(c.deleteCustomers(3), api.CodeTxnConflict, referenceConflict)
+}
+
+// The user may be unable to read the documents on the path of a cascade.
+func TestReferenceConflictNamesNoReferrer(t *testing.T) {
+	c := newRelated(t, "customers", "orders", "items")
+	c.refer("orders", "customer", "customers", reference.Cascade)
+	c.refer("items", "order", "orders", reference.Restrict)
+	c.must(`customers/a {}`, `customers/b {}`, `orders/secret {"customer":"a"}`, `items/1 {"order":"secret"}`)
+	c.afterSearch("items", func() { c.must(`orders/secret {"customer":"a","n":1}`) })
+	c.fails(c.deleteCustomers(1), api.CodeTxnConflict, referenceConflict)
+}
+
 // TestReferenceAttemptsDoNotMix sends one commit to two nodes, which derive different cascades.
 func TestReferenceAttemptsDoNotMix(t *testing.T) { InVirtualTime(t, testAttemptsDoNotMix) }
 

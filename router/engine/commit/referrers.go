@@ -146,7 +146,7 @@ func (r *references) widenSearches() {
 		}
 		w.From, w.At, w.Traits = min(w.From, s.From), min(w.At, s.At), w.Traits&s.Traits
 	}
-	r.searches, r.widened = wide, true
+	r.searches = wide
 }
 
 // addSearches adds the searches to the read set. A rejection does not depend on them.

@@ -573,6 +573,9 @@ func (t *Transaction) outcomeError(a txn.Answer) *api.Error {
 }
 
 func (t *Transaction) conflict(c *txn.Conflict) *api.Error {
+	if key := t.documentOf(c); c.Code == api.CodeTxnConflict && t.refs.hasAdded(key) {
+		return conflictIn(key.collection)
+	}
 	if unique.IsEntries(c.Collection) {
 		return t.entryConflict(c)
 	}
