@@ -2,9 +2,9 @@ package workload
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -119,13 +119,34 @@ func (w *sessions) writeAlone(ctx context.Context, s Session, write *api.Session
 	return history.Unknown
 }
 
-// resend sends a request on a new connection, to any node.
+// resendPause is the time between two attempts of resend.
+const resendPause = 50 * time.Millisecond
+
+// resend sends a request on a new connection, to any node. That node may be stopping too, so a patient client
+// continues until it has an answer.
 func resend(ctx context.Context, s Session, kind api.Kind, request, reply api.Message) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Again)
 	defer cancel()
-	conn, err := s.other().Connect(ctx)
+	for {
+		err := sendAnew(ctx, s.other(), kind, request, reply)
+		code := api.CodeOf(err)
+		answered := !code.Retryable() && !code.Unknown()
+		if answered || !s.Patient {
+			return err
+		}
+		select {
+		case <-time.After(resendPause):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+// sendAnew sends a request on a connection of its own.
+func sendAnew(ctx context.Context, db *client.DB, kind api.Kind, request, reply api.Message) error {
+	conn, err := db.Connect(ctx)
 	if err != nil {
-		return errors.New("no connection") // the error of a login is not the request's
+		return api.Refuse(api.CodeUnavailable, "no connection") // the error of a login is not the request's
 	}
 	defer conn.Close()
 	return conn.Do(ctx, kind, request, reply)
