@@ -609,6 +609,35 @@ func TestCache(t *testing.T) {
 }
 
 // While partitions move the file is written only now and then. It gets the last state all the same.
+// slowDisk takes a second to create a file.
+type slowDisk struct{ pebblevfs.FS }
+
+func (d slowDisk) Create(name string, category pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
+	time.Sleep(time.Second)
+	return d.FS.Create(name, category)
+}
+
+func TestFirstUserIsCachedBeforeTheReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNet(t, 1, 0)
+		n.propose("n1", Command{UpsertNode: &UpsertNode{Node: Node{ID: "n1", Incarnation: "i", Level: Level2}}})
+		n.propose("n1", Command{Raise: &Raise{To: Level2}})
+		fs := pebblevfs.NewMem()
+		s := NewService(Options{Self: "n9", Peers: testPeers{n, "n9"}, FS: slowDisk{fs}, Path: "TOPOLOGY"})
+		defer s.Close()
+		s.StartFollower([]NodeID{"n1"})
+		synctest.Wait()
+		req := api.AccessRequest{RequestID: api.RequestID{Time: 1}, Change: api.AccessCreateUser, User: api.User{Name: "root", Roles: []string{"admin"}}}
+		req.Credentials = api.Credentials{Salt: []byte("salt"), Iterations: 4096, StoredKey: make([]byte, 32), ServerKey: make([]byte, 32)}
+		if r, err := s.Propose(t.Context(), Command{SetAccess: &SetAccess{AccessRequest: req}}); err != nil || r.Err() != nil {
+			t.Fatal(r, err)
+		}
+		if file, err := readCache(fs, "TOPOLOGY"); file == nil || len(file.Users) != 1 {
+			t.Errorf("the file lacks the user: %v", err)
+		}
+	})
+}
+
 func TestCacheRestsWhilePartitionsMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := pebblevfs.NewMem()
