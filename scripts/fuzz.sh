@@ -10,15 +10,24 @@ linked=$(mktemp -d)
 trap 'rm -rf "$linked"' EXIT
 keep_linked="bash '$PWD/scripts/keep-linked.sh' '$linked'"
 
+# fuzz DIR TARGET runs one target. By default, minimizing one new input can take a whole minute.
+fuzz() {
+    go test -vet=off -toolexec "$keep_linked" -run '^$' -fuzz "^$2\$" -fuzztime "$time" -fuzzminimizetime 100x "$1" </dev/null |
+        tee "$linked/output"
+}
+
+# Before Go 1.27, the end of -fuzztime can itself be reported as a failure (go.dev/issue/75804).
+failed_at_deadline() { grep -qx '    context deadline exceeded' "$linked/output"; }
+
 count=0
 failed=()
 while IFS=: read -r file declaration; do
     dir=./$(dirname "$file")
     target=${declaration#func }
     echo "== $dir $target"
-    # By default, minimizing one new input can take a whole minute.
-    go test -vet=off -toolexec "$keep_linked" -run '^$' -fuzz "^$target\$" -fuzztime "$time" -fuzzminimizetime 100x "$dir" </dev/null ||
-        failed+=("$target")
+    if ! fuzz "$dir" "$target"; then
+        { failed_at_deadline && fuzz "$dir" "$target"; } || failed+=("$target")
+    fi
     count=$((count + 1))
 done < <(git grep --untracked -oE '^func Fuzz[A-Za-z0-9_]+' -- "$@")
 echo "fuzz: $count targets, $time each, ${#failed[@]} failed ${failed[*]:-}"
