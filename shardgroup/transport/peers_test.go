@@ -665,7 +665,7 @@ func FuzzDecodeHello(f *testing.F) {
 		if err != nil {
 			return
 		}
-		q := &Peers{o: Options{NodeID: i.Node, Incarnation: i.Incarnation, Build: i.Build, Level: i.Level}}
+		q := &Peers{o: Options{NodeID: i.Node, Incarnation: i.Incarnation, Build: i.Build, Level: i.Level, Address: i.Addr}}
 		again := q.appendHello(i.Cluster)
 		if again = again[:len(again)-2]; !bytes.HasPrefix(b, again) { // without what this build knows
 			t.Errorf("%x decodes to what encodes as %x", b, again)
