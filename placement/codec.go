@@ -100,6 +100,9 @@ func decodeFields(b []byte, offset int, version byte, fields func(*codec)) error
 	if bad, ok := errors.AsType[*field.Damage](err); ok {
 		return fmt.Errorf("%w: %w at byte %d of %d", ErrDamaged, bad.Err, len(b)-bad.Left, len(b))
 	}
+	if errors.Is(err, field.ErrNewer) { // from the codec of another package, such as that of indexes
+		return fmt.Errorf("%w: a field is unknown", ErrNewer)
+	}
 	return err
 }
 
