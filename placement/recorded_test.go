@@ -56,7 +56,9 @@ func writeFacts(w io.Writer, entry []byte) bool {
 	if kindOf(entry) == kindRaise && len(entry) > 2 && Level(entry[2]) == Level5 { // 0.3.0 reads it as any unknown level
 		c, err = DecodeCommand(slices.Concat(entry[:2], []byte{byte(LatestLevel + 1)}, entry[3:]))
 	}
-	fmt.Fprintf(w, "%x %t %t\n", entry, errors.Is(err, ErrNewer), errors.Is(err, ErrDamaged))
+	// 0.3.0 rejects the definition of a newer index too, but with neither of these errors.
+	newer := errors.Is(err, ErrNewer) && !strings.HasSuffix(err.Error(), "a field is unknown")
+	fmt.Fprintf(w, "%x %t %t\n", entry, newer, errors.Is(err, ErrDamaged))
 	if err != nil {
 		return false
 	}
