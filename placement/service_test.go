@@ -608,8 +608,7 @@ func TestCache(t *testing.T) {
 	}
 }
 
-// While partitions move the file is written only now and then. It gets the last state all the same.
-// slowDisk takes a second to create a file.
+// slowDisk takes a second of virtual time to create a file.
 type slowDisk struct{ pebblevfs.FS }
 
 func (d slowDisk) Create(name string, category pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
@@ -638,6 +637,7 @@ func TestFirstUserIsCachedBeforeTheReply(t *testing.T) {
 	})
 }
 
+// While partitions move the file is written only now and then. It gets the last state all the same.
 func TestCacheRestsWhilePartitionsMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := pebblevfs.NewMem()
