@@ -904,14 +904,12 @@ func TestPreferAnother(t *testing.T) {
 // TestLeadsAgainBeforeTheTransferEnds has a node lead again while raft still waits
 // for the answer to the transfer by which it lost the leadership.
 func TestLeadsAgainBeforeTheTransferEnds(t *testing.T) {
-	c := seeded(t, 3, 1, nil)
+	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.Timing.Heartbeat = time.Second })
 	g := c.leadBy(1, "n1")
+	// Raft offers the leadership only after it has processed n2's answer to the last entry. A commit without n3 proves that.
+	c.isolate("n3", true)
 	c.must(1, write(api.OpPut, "a", raw(t, map[string]any{"v": 1})))
-	n2, err := g.member("n2")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.wait("n2 to have everything", func() bool { return g.trans.Progress(n2.ID).LastIndex == g.raft.LastIndex() })
+	c.isolate("n3", false)
 	pass := false
 	n := c.node("n1").net
 	n.mu.Lock()
