@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/testutil"
+	"github.com/impossibledb/idb/fsm/testutil/race"
 	. "github.com/impossibledb/idb/router/routertest"
 )
 
@@ -55,7 +56,8 @@ func TestUpdateCostsLessThanItsResult(t *testing.T) {
 			}
 		})
 	}
-	if small, large := cost(100), cost(5000); large-small > updates*20_000 {
+	// Under the race detector, Pebble allocates a stack trace for each file that it reads, and only the large collection has files.
+	if small, large := cost(100), cost(5000); large-small > updates*20_000 && !race.Enabled {
 		t.Errorf("%d updates allocate %d bytes with 100 documents, and %d with 5,000", updates, small, large)
 	}
 }
