@@ -5,6 +5,8 @@ import (
 	"io"
 	"reflect"
 	"testing"
+
+	"github.com/impossibledb/idb/client/trace"
 )
 
 // FuzzFrames: the reader takes any stream in any pieces for the same frames.
@@ -33,10 +35,15 @@ func FuzzFrames(f *testing.F) {
 			t.Fatalf("%d frames (%v) from the whole, %d (%v) from pieces", len(whole), err1, len(pieces), err2)
 		}
 		var back []byte
+		want := bytes.Clone(stream)
 		for i := range whole {
+			if whole[i].Trace != nil {
+				// Of the W3C's trace flags, the reader keeps only "sampled".
+				want[len(back)+FrameOverhead+trace.Size-1] &= 1
+			}
 			back = AppendFrame(back, &whole[i])
 		}
-		if !bytes.HasPrefix(stream, back) {
+		if !bytes.HasPrefix(want, back) {
 			t.Fatal("frames are not written as they were read")
 		}
 	})
