@@ -33,7 +33,7 @@ LONGEST := ./shardgroup $(addprefix ./cmd/internal/,node proof/matrix cli proof/
 
 .PHONY: test
 test: build ## the tests of every Go package (six minutes on two cores)
-	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GOTEST) -short -p 3 -parallel 3 -timeout 20m \
+	IDB_TEST_BINARY="$(CURDIR)/bin/idb" $(GOTEST) -short -p 3 -parallel 3 -timeout 20m \
 		-toolexec 'bash "$(CURDIR)/scripts/keep-linked.sh" "$(CURDIR)/bin/linked"' $(LONGEST) ./...
 
 .PHONY: check
@@ -41,26 +41,26 @@ check: ## gofmt, vet, staticcheck and known vulnerabilities
 	@bash scripts/check.sh
 
 .PHONY: test-all
-test-all: build ## all long tests, resumed where they stopped (PARTS=a,b: these; PARTS=list: their names)
-	@bash scripts/parts.sh test $(PARTS)
+test-all: ## all long tests, resumed where they stopped (PARTS=a,b: these; PARTS=list: their names)
+	@bash scripts/parts.sh test '$(PARTS)'
 
 .PHONY: bench-all
-bench-all: build ## the measurements of docs/benchmarks.md (PARTS as above)
-	@bash scripts/parts.sh bench $(PARTS)
+bench-all: ## the measurements of docs/benchmarks.md (PARTS as above)
+	@bash scripts/parts.sh bench '$(PARTS)'
 
 FIRST ?= 1
 SEEDS ?= 500
 SIMULATE = cd cmd/internal/proof/sim && GODEBUG=tracebacklabels=1 $(GOTEST) -timeout 2h
 
 .PHONY: sim
-sim: ## SEEDS random failure scenarios in virtual time from FIRST on, or one SEED (LOAD=a,b, MOVES=1, MAINTENANCE=1)
+sim: ## SEEDS random failure scenarios in virtual time from FIRST on, or one SEED until it fails (LOAD=a,b, MOVES=1, MAINTENANCE=1)
 	@$(SIMULATE) -run TestSeeds $(if $(SEED),-v -seed $(SEED),-seeds $(SEEDS) -first $(FIRST)) \
-		$(if $(LOAD),-load $(LOAD)) $(if $(MOVES),-moves) $(if $(MAINTENANCE),-maintenance)
+		$(if $(LOAD),-load '$(LOAD)') $(if $(MOVES),-moves=$(MOVES)) $(if $(MAINTENANCE),-maintenance=$(MAINTENANCE))
 
 .PHONY: mutants
 mutants: ## check that the tests detect each deliberate defect (MUTANTS=a,b; SHARE=1/4; SHORT=1: with make test alone)
 	GOGC=400 $(GO) run ./cmd/internal/proof/mutants \
-		$(if $(MUTANTS),-only $(MUTANTS)) $(if $(SHARE),-share $(SHARE)) $(if $(SHORT),-short)
+		$(if $(MUTANTS),-only '$(MUTANTS)') $(if $(SHARE),-share $(SHARE)) $(if $(SHORT),-short=$(SHORT))
 
 .PHONY: generate
 generate: ## rewrite the protocol's codecs and schema.json from the declarations in client/api
@@ -87,16 +87,16 @@ rules: ## state machines and leaders stepped over plain logs, with RULES seeds e
 	$(GOTEST) -v -timeout 2h ./cmd/internal/proof/rules -rules.seeds $(RULES)
 
 .PHONY: linksim
-linksim: ## SEEDS random failure scenarios of three linked clusters in virtual time, from FIRST on
-	@$(SIMULATE) -run TestLinkSeeds -linkseeds $(SEEDS) -first $(FIRST)
+linksim: ## SEEDS random failure scenarios of three linked clusters in virtual time, from FIRST on, or one SEED
+	@$(SIMULATE) -run TestLinkSeeds -linkseeds $(if $(SEED),1,$(SEEDS)) -first $(or $(SEED),$(FIRST))
 
 .PHONY: soak
 soak: ## real nodes under mixed load and random kills for SOAKTIME (default 10m)
 	@bash scripts/soak.sh
 
 .PHONY: fuzz
-fuzz: ## every fuzz target in the directories DIRS (default all) for FUZZTIME each (default 20s)
-	@bash scripts/fuzz.sh $(DIRS)
+fuzz: ## every fuzz target in the directories DIRS=a,b (default all) for FUZZTIME each (default 20s)
+	@bash scripts/fuzz.sh '$(DIRS)'
 
 ##@ Releases
 
@@ -105,7 +105,7 @@ apidiff: ## programs that use the client packages of the latest release still co
 	@bash scripts/apidiff.sh
 
 .PHONY: upgrade
-upgrade: ## nodes of each release (or of RELEASES), killed under load and started again with this build
+upgrade: ## nodes of each release (or of RELEASES=a,b), killed under load and started again with this build
 	@bash scripts/upgrade.sh
 
 .PHONY: rolling
@@ -124,7 +124,7 @@ sdk-check: ## each SDK's formatter, linter and type checker
 	@bash scripts/sdks.sh check
 
 .PHONY: sdk-test
-sdk-test: build ## each SDK's own tests (CLIENTS selects)
+sdk-test: build ## each SDK's own tests (CLIENTS=a,b selects)
 	@bash scripts/sdks.sh test
 
 .PHONY: conformance
@@ -133,7 +133,7 @@ conformance: build ## the scenarios of testdata/conformance with all four client
 
 .PHONY: plugins
 plugins: $(BUILD) ## build and test the example plugins, and publish them in the registry dist/plugins
-	@$(MAKE) --no-print-directory -C client/plugin templates registry IDB=$(TESTED)
+	@$(MAKE) --no-print-directory -C client/plugin templates registry IDB="$(TESTED)"
 
 ##@ MongoDB compatibility
 
@@ -155,7 +155,7 @@ suites: $(BUILD) ## the test suites of MongoEngine, Beanie and Mongoose on MONGO
 
 .PHONY: differential
 differential: $(BUILD) ## OPS random operations on idb and on MONGOD, from SEED on
-	IDB_TEST_MONGOD=$(MONGOD) IDB_TEST_BINARY=$(TESTED) \
+	IDB_TEST_MONGOD="$(MONGOD)" IDB_TEST_BINARY="$(TESTED)" \
 		$(GOTEST) -v -timeout 2h ./scripts/differential -ops $(or $(OPS),200000) -seed $(or $(SEED),1)
 
 .PHONY: functional
@@ -178,7 +178,7 @@ dashboard: $(WEB_MODULES) ## build the dashboard's pages from their sources (nee
 .PHONY: dashboard-check
 dashboard-check: $(WEB_MODULES) ## type check and lint the dashboard, and compare its built files with its sources
 	rm -rf bin/dashboard bin/built
-	cd $(WEB) && npm run check && OUT=$(CURDIR)/bin/dashboard npm run build
+	cd $(WEB) && npm run check && OUT="$(CURDIR)/bin/dashboard" npm run build
 	cp -r cmd/internal/dashboard/built bin/built && gunzip -r bin/dashboard bin/built
 	diff -r bin/dashboard bin/built
 

@@ -1,9 +1,23 @@
 #!/usr/bin/env bash
-# Runs the fuzz targets below the directories in the arguments, or all of them, for FUZZTIME each.
+# Runs the fuzz targets below the directories in the argument (as in fsm,txn), or all of them, for FUZZTIME each.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 time=${FUZZTIME:-20s}
+if [[ ! $time =~ ^([0-9.]+(ms|s|m|h))+$|^[0-9]+x$ ]]; then
+    echo "FUZZTIME=$time is neither a duration such as 20s, nor a count such as 1000x" >&2
+    exit 2
+fi
+
+targets() { git grep --untracked -oE '^func Fuzz[A-Za-z0-9_]+' -- "$@"; }
+
+IFS=', ' read -ra dirs <<<"${1:-.}"
+for dir in "${dirs[@]}"; do
+    if ! targets "$dir" >/dev/null; then
+        echo "there is no fuzz target in $dir" >&2
+        exit 2
+    fi
+done
 
 # The targets of a package share one program.
 linked=$(mktemp -d)
@@ -29,6 +43,6 @@ while IFS=: read -r file declaration; do
         { failed_at_deadline && fuzz "$dir" "$target"; } || failed+=("$target")
     fi
     count=$((count + 1))
-done < <(git grep --untracked -oE '^func Fuzz[A-Za-z0-9_]+' -- "$@")
+done < <(targets "${dirs[@]}")
 echo "fuzz: $count targets, $time each, ${#failed[@]} failed ${failed[*]:-}"
-[ "$count" -gt 0 ] && [ "${#failed[@]}" = 0 ]
+[ "${#failed[@]}" = 0 ]

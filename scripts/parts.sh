@@ -8,6 +8,8 @@
 # A part is a function part_NAME in test-parts.sh or bench-parts.sh. Its log and result are kept in bin/parts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/prerequisites.sh
+source scripts/prerequisites.sh
 
 tier=${1:?usage: parts.sh test|bench [PART,…|list]}
 selection=${2:-}
@@ -18,8 +20,6 @@ export GO=${GO:-go}
 unset MAKEFLAGS MAKELEVEL PARTS
 
 if [ "$selection" = --execute ]; then
-    # shellcheck source=scripts/prerequisites.sh
-    source scripts/prerequisites.sh
     # shellcheck source=/dev/null
     source "$definitions"
     "part_$3"
@@ -38,21 +38,44 @@ if [ "$selection" = list ]; then
 fi
 
 parts=$(describe | cut -d' ' -f1)
-for part in ${selection//,/ }; do
+selected=$(tr -s ', ' '\n' <<<"$selection" | awk 'NF && !seen[$0]++')
+if [ -n "$selection" ] && [ -z "$selected" ]; then
+    echo "PARTS=$selection names no part" >&2
+    exit 2
+fi
+for part in $selected; do
     grep -qxF -- "$part" <<<"$parts" || {
         echo "there is no part $part (make $tier-all PARTS=list names them)" >&2
         exit 2
     }
 done
 
-# Results belong to a commit, and to the changes that are not yet committed.
-sources=$(git rev-parse --short=8 HEAD)
-if [ -n "$(git status --porcelain)" ]; then
-    changes=$({ git diff HEAD && git ls-files -o --exclude-standard | git hash-object --stdin-paths; } | git hash-object --stdin)
-    sources+=+${changes:0:8}
-fi
+# identify prints the commit, and a hash of the uncommitted changes. Those exclude the inputs that fuzzers leave.
+identify() (
+    index=$(git rev-parse --git-path index)
+    export GIT_INDEX_FILE=$PWD/bin/parts/index.$$
+    trap 'rm -f "$GIT_INDEX_FILE"' EXIT
+    cp -p "$index" "$GIT_INDEX_FILE"
+    git add --all --ignore-errors -- ':(exclude,glob)**/testdata/fuzz/**' 2>/dev/null || true
+    tree=$(git write-tree)
+    name=$(git rev-parse --short=8 HEAD)
+    [ "$tree" = "$(git rev-parse 'HEAD^{tree}')" ] || name+=+${tree:0:8}
+    echo "$name"
+)
+
+# These variables change what a part tests. Results with any of them are kept apart from those of full runs.
+settings=
+for variable in APPS BEFORE CLIENTS FIRST FUZZTIME IDB_TEST_BINARY IDB_TEST_SEED INSTALL_ONLY LOAD MAINTENANCE MOVES MUTANTS \
+    PHASES PLANTED QUERIES RELEASES RUN SEED SEEDS SERVERS SHARE SHORT SOAKTIME SUITES; do
+    [ -z "${!variable:-}" ] || settings+=" $variable=${!variable}"
+done
+
+mkdir -p bin/parts
+sources=$(identify)
 results=bin/parts/$tier/$sources
+[ -z "$settings" ] || results+=-$(git hash-object --stdin <<<"$settings" | cut -c1-8)
 mkdir -p "$results"
+make --silent build
 
 limit=30m
 [ "$tier" = test ] || limit=4h
@@ -63,8 +86,8 @@ left_out() {
     [ "$tier" = test ] || return 0
     grep -F "$mark" "$log" || true
     # shellcheck disable=SC2016 # the $ are awk's
-    git ls-files -z '*_test.go' |
-        xargs -0 awk -v mark="$mark" '/^func / { name = $2; sub(/\(.*/, "", name) }
+    { git grep --untracked -lzF "$mark" -- '*_test.go' || true; } |
+        xargs -0 -r awk -v mark="$mark" '/^func / { name = $2; sub(/\(.*/, "", name) }
             name ~ /^Test/ && /\.Skipf?\(/ && index($0, mark) { print name }' |
         while read -r test; do
             grep -qF -- "--- PASS: $test " "$log" || echo "$test did not run"
@@ -77,9 +100,13 @@ run() {
     rm -f "$results/$part.result"
     timeout --kill-after 30s "$limit" bash scripts/parts.sh "$tier" --execute "$part" </dev/null >"$log" 2>&1 &
     # timeout has its own process group, which Ctrl-C does not reach.
-    trap 'kill $!; wait; exit 130' INT TERM
+    trap 'kill $!; wait; exit 130' HUP INT TERM
     wait $! || status=$?
-    trap - INT TERM
+    trap - HUP INT TERM
+    if [ "$(identify)" != "$sources" ]; then
+        echo "the sources changed while $part ran, so it has no result (to edit meanwhile, use a second worktree)" >&2
+        exit 1
+    fi
     case $status in
     0) result=passed ;;
     124 | 137) result=TIMEOUT ;;
@@ -101,12 +128,12 @@ run() {
 passed() { grep -qs '^passed ' "$results/$1.result"; }
 
 if [ -n "$selection" ]; then
-    for part in ${selection//,/ }; do run "$part"; done
+    for part in $selected; do run "$part"; done
 else
     for part in $parts; do passed "$part" || run "$part"; done
 fi
 
-printf '\nmake %s-all on %s; the logs are in %s\n%-18s%-9s%s\n' "$tier" "$sources" "$results" PART RESULT TIME
+printf '\nmake %s-all on %s; the logs are in %s\n%-18s%-9s%s\n' "$tier" "$sources${settings:+ with$settings}" "$results" PART RESULT TIME
 for part in $parts; do
     if [ -e "$results/$part.result" ]; then
         read -r result seconds <"$results/$part.result"
@@ -115,5 +142,4 @@ for part in $parts; do
         printf '%-18s%s\n' "$part" "not run"
     fi
 done
-required=${selection:-$parts}
-for part in ${required//,/ }; do passed "$part" || exit 1; done
+for part in ${selected:-$parts}; do passed "$part" || exit 1; done

@@ -2,6 +2,11 @@
 # Functions that provide what a test or a measurement needs, or fail with a message. Source this file from the
 # repository's root. Programs from conda-forge are installed in bin/conda.
 
+if [[ $PWD == *[[:space:]]* ]]; then
+    echo "the path of the repository must not contain spaces, except for make build, demo and test" >&2
+    exit 2
+fi
+
 # need PROGRAM… fails unless the programs are installed.
 need() {
     local program

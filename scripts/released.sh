@@ -11,7 +11,7 @@ case $1 in
 *) revision=$1 ;;
 esac
 commit=$(git rev-parse --verify --quiet "$revision^{commit}") || {
-    echo "commit $revision is not in this clone (fetch the whole history: git fetch --unshallow)" >&2
+    echo "$1 is neither a release nor a commit in this clone (a shallow clone needs git fetch --unshallow)" >&2
     exit 1
 }
 dir=$PWD/bin/_released/$commit # Go ignores directories that begin with _

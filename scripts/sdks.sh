@@ -14,15 +14,28 @@ has_toolchain() {
     typescript) command -v npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' ;;
     python) python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 10))' ;;
     rust) command -v cargo ;;
-    *) false ;;
     esac >/dev/null 2>&1
 }
 
 present=
 missing=
-for sdk in ${CLIENTS:-typescript python rust}; do
+clients=${CLIENTS:-typescript python rust}
+for sdk in ${clients//,/ }; do
+    if [[ ! $sdk =~ ^(go|typescript|python|rust)$ ]]; then
+        echo "there is no SDK $sdk (CLIENTS selects among go, typescript, python and rust)" >&2
+        exit 2
+    fi
     if has_toolchain "$sdk"; then present="$present $sdk"; else missing="$missing $sdk"; fi
 done
+if [ -z "$present" ]; then
+    echo "no toolchain is installed for CLIENTS=$clients" >&2
+    exit 2
+fi
+if [ "$present" = " go" ] && [[ $* != *conformance ]]; then
+    echo "make test and make check cover the Go client" >&2
+    exit 2
+fi
+[ "${PLANTED:-}" != 0 ] || PLANTED=
 
 for target in "$@"; do
     if [ "$target" = conformance ]; then

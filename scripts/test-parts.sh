@@ -86,13 +86,13 @@ part_mutants-4() { make mutants SHARE=4/4; }
 part_mutants-short() { make mutants SHORT=1; }
 
 # the fuzz targets of storage and replication
-part_fuzz-storage() { FUZZTIME=${FUZZTIME:-15s} make fuzz DIRS='fsm shardgroup placement txn'; }
+part_fuzz-storage() { FUZZTIME=${FUZZTIME:-15s} make fuzz DIRS=fsm,shardgroup,placement,txn; }
 
 # the fuzz targets of the router
 part_fuzz-router() { FUZZTIME=${FUZZTIME:-10s} make fuzz DIRS=router; }
 
 # the fuzz targets of the Go client and the command line
-part_fuzz-client() { FUZZTIME=${FUZZTIME:-10s} make fuzz DIRS='client cmd'; }
+part_fuzz-client() { FUZZTIME=${FUZZTIME:-10s} make fuzz DIRS=client,cmd; }
 
 # random failure scenarios in virtual time
 part_sim() { make sim; }

@@ -4,7 +4,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-for release in ${RELEASES:-0.1.0 0.2.0 0.3.0}; do
+releases=${RELEASES:-0.1.0,0.2.0,0.3.0}
+for release in ${releases//,/ }; do
     dir=$(bash scripts/released.sh "$release")
     tests='^TestUpgrade$' first=false
     if [ "$release" = 0.1.0 ]; then

@@ -1,3 +1,8 @@
+# Make splits paths at spaces, and rm would then get a directory outside the repository.
+ifneq ($(words $(CURDIR)),1)
+$(error the path of the repository must not contain spaces)
+endif
+
 IDB ?= ../../bin/idb
 override IDB := $(abspath $(IDB))
 REGISTRY := $(abspath ../../dist/plugins)

@@ -32,6 +32,7 @@ func TestManual(t *testing.T) {
 	}
 	pages, _ := filepath.Glob(filepath.Join(root, "docs", "*.md"))
 	isolate := !chaos.Isolated() && canIsolate(t)
+	selected := false
 	for _, path := range append(pages, filepath.Join(root, "README.md")) {
 		name := strings.ReplaceAll(strings.TrimPrefix(path, root+"/"), "/", "_")
 		steps := parsePage(t, path)
@@ -39,6 +40,7 @@ func TestManual(t *testing.T) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
+			selected = true
 			if isolate {
 				t.Parallel()
 				runIsolated(t, name)
@@ -50,6 +52,9 @@ func TestManual(t *testing.T) {
 				term.run(t, s)
 			}
 		})
+	}
+	if !selected {
+		t.Error("no page with samples matches -run")
 	}
 }
 

@@ -102,5 +102,5 @@ case $cmd in
   start) certify; for n in $nodes; do start1 $n; done; form ;;
   stop) sig=TERM; [ $peer = pg ] && sig=INT; for n in $nodes; do stop1 $n $sig; done ;;
   kill9) for n in $nodes; do p=$(head -1 $R/$n.pid); kill -9 $p; done; for n in $nodes; do stop1 $n 9; done ;;
-  clean) for n in $nodes; do [ -f $R/$n.pid ] && stop1 $n KILL; done; rm -rf $R ;;
+  clean) for n in $nodes; do [ -f $R/$n.pid ] && stop1 $n KILL; done; rm -rf "$R" ;;
 esac

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -116,6 +117,12 @@ var shortFiles = []string{"documents", "queries", "values"}
 
 func TestConformance(t *testing.T) {
 	scenarios := loadScenarios(t)
+	var played atomic.Bool
+	t.Cleanup(func() {
+		if !played.Load() {
+			t.Error("no scenario matches -run")
+		}
+	})
 	eachClient(t, func(t *testing.T, c client) {
 		s := startSite(t, c.overHTTP)
 		var a *adapter
@@ -125,6 +132,7 @@ func TestConformance(t *testing.T) {
 			}
 			owner := t
 			t.Run(sc.file+"/"+sc.Name, func(t *testing.T) {
+				played.Store(true)
 				if a == nil {
 					a = startAdapter(owner, c.command(filepath.Join(root, "client", c.sdk)))
 				}

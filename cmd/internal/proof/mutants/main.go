@@ -64,6 +64,9 @@ func run(only, share string, short bool, jobs int) error {
 	if short {
 		rows = shorten(rows)
 	}
+	if len(rows) == 0 {
+		return errors.New("the options select no mutant")
+	}
 	root, err := rootDir()
 	if err != nil {
 		return err

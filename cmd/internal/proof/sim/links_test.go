@@ -13,6 +13,7 @@ var linkSeedsFlag = flag.Int("linkseeds", 5, "how many seeds of linked clusters 
 
 // TestLinkSeeds runs three linked clusters under random faults.
 func TestLinkSeeds(t *testing.T) {
+	checkFlags(t)
 	seeds := *linkSeedsFlag
 	if testing.Short() {
 		seeds = min(seeds, 2)
@@ -23,7 +24,7 @@ func TestLinkSeeds(t *testing.T) {
 				t.Parallel()
 				res := simulate(t, "linked clusters", func(ctx context.Context) (*Result, error) { return RunLinked(ctx, seed, testLog(t)) })
 				if err := res.Err(); err != nil {
-					t.Errorf("%s\n%v\nto run it again: make linksim SEEDS=1 FIRST=%d", res, err, seed)
+					t.Errorf("%s\n%v\nto run it again: make linksim SEED=%d", res, err, seed)
 				} else if testing.Verbose() {
 					t.Logf("%s\n%v", res, workload.Text(res.Verdicts))
 				}

@@ -150,8 +150,25 @@ func fail(t *testing.T, p *Plan, res *Result, again string) {
 	fmt.Println(text)
 }
 
+// checkFlags rejects flags that would be ignored, or would run nothing.
+func checkFlags(t *testing.T) {
+	t.Helper()
+	flag.Visit(func(f *flag.Flag) {
+		if f.Name == "seed" && *seedFlag == 0 {
+			t.Fatal("seeds begin at 1")
+		}
+	})
+	if *seedsFlag < 1 || *linkSeedsFlag < 1 {
+		t.Fatal("the number of seeds must be at least 1")
+	}
+	if *maintFlag && (*loadFlag != "" || *movesFlag) {
+		t.Fatal("-maintenance has its own workloads and moves, so it cannot be combined with -load or -moves")
+	}
+}
+
 // TestSeeds runs random plans.
 func TestSeeds(t *testing.T) {
+	checkFlags(t)
 	first, n := *firstFlag, *seedsFlag
 	if *seedFlag != 0 {
 		first, n = *seedFlag, 1
