@@ -1,11 +1,14 @@
 package main
 
 import (
+	"fmt"
 	"go/ast"
+	"go/build"
 	"go/parser"
 	"go/token"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"regexp"
 	"slices"
@@ -65,12 +68,14 @@ func sourceFiles(t *testing.T, pattern string) (names []string) {
 
 func TestEveryTargetHasTier(t *testing.T) {
 	called := slices.Clone(unverifying)
-	for _, call := range regexp.MustCompile(`\bmake((?: [a-z][a-z-]*)+)`).FindAllStringSubmatch(tierCommands(t), -1) {
+	for _, call := range regexp.MustCompile(`\bmake((?: [a-z][\w-]*)+)`).FindAllStringSubmatch(tierCommands(t), -1) {
 		called = append(called, strings.Fields(call[1])...)
 	}
-	for _, rule := range regexp.MustCompile(`(?m)^([a-z][a-z-]*):`).FindAllStringSubmatch(readSource(t, "Makefile"), -1) {
-		if !slices.Contains(called, rule[1]) {
-			t.Errorf("neither .ci/run nor scripts/test-parts.sh calls make %s", rule[1])
+	for _, rule := range regexp.MustCompile(`(?m)^(\w[\w. -]*):([^=]|$)`).FindAllStringSubmatch(readSource(t, "Makefile"), -1) {
+		for _, target := range strings.Fields(rule[1]) {
+			if !slices.Contains(called, target) {
+				t.Errorf("neither .ci/run nor scripts/test-parts.sh calls make %s", target)
+			}
 		}
 	}
 }
@@ -80,18 +85,19 @@ func TestEveryScriptAndModuleHasTier(t *testing.T) {
 	callers := tierCommands(t) + commands(t, "Makefile")
 	scripts := sourceFiles(t, `^scripts/[^/]*\.sh$`)
 	for _, script := range scripts {
-		callers += commands(t, script)
+		callers += strings.ReplaceAll(commands(t, script), script, "")
 	}
 	for _, script := range scripts {
 		if !strings.Contains(callers, script) && !strings.HasSuffix(script, "-parts.sh") {
 			t.Errorf("no tier calls %s", script)
 		}
 	}
+	tests := sourceFiles(t, `_test\.go$`)
 	for _, file := range sourceFiles(t, `./go\.mod$`) {
 		dir := path.Dir(file)
-		tests, _ := fs.Glob(repository, dir+"/*_test.go")
+		hasTests := slices.ContainsFunc(tests, func(test string) bool { return strings.HasPrefix(test, dir+"/") })
 		tested := regexp.MustCompile(`cd ` + dir + ` &&.*test |test -C ` + dir + ` `)
-		if len(tests) > 0 && !tested.MatchString(callers) {
+		if hasTests && !tested.MatchString(callers) {
 			t.Errorf("no tier tests the module %s", dir)
 		}
 	}
@@ -122,17 +128,59 @@ func TestEveryJavaScriptTestHasTier(t *testing.T) {
 	}
 }
 
+// The parts together cover every package, every fuzz target and every share of the mutants.
+func TestPartsLeaveNothingOut(t *testing.T) {
+	shell := func(script string) []string {
+		cmd := exec.Command("bash", "-ec", script)
+		cmd.Dir = "../.."
+		out, err := cmd.Output()
+		if err != nil {
+			t.Fatalf("%s: %v", script, err)
+		}
+		return strings.Fields(string(out))
+	}
+	tested := shell(`GO=go; source scripts/test-parts.sh
+		long() { echo "$@"; }
+		gotest() { go list "$1"; }
+		for part in $(compgen -A function part_long-) part_chaos part_scenarios; do $part; done`)
+	for _, pkg := range shell("go list ./...") {
+		if !slices.Contains(tested, pkg) {
+			t.Errorf("no part tests %s without -short", pkg)
+		}
+	}
+
+	parts := commands(t, "scripts/test-parts.sh")
+	var fuzzed []string
+	for _, call := range regexp.MustCompile(`make fuzz DIRS=([\w,]+)`).FindAllStringSubmatch(parts, -1) {
+		fuzzed = append(fuzzed, strings.Split(call[1], ",")...)
+	}
+	for _, name := range sourceFiles(t, `_test\.go$`) {
+		top, _, _ := strings.Cut(name, "/")
+		if !slices.Contains(fuzzed, top) && strings.Contains(readSource(t, name), "\nfunc Fuzz") {
+			t.Errorf("no part fuzzes %s", name)
+		}
+	}
+
+	shares := max(1, strings.Count(parts, "make mutants SHARE="))
+	for i := range shares {
+		if call := fmt.Sprintf("make mutants SHARE=%d/%d;", i+1, shares); !strings.Contains(parts, call) {
+			t.Errorf("no part calls %s", call)
+		}
+	}
+}
+
 // A Go test can skip under testing.Short(), because make test-all runs every package without -short. Any other skip
 // names the part that runs the test, and that part fails unless the test passes in it.
 func TestEveryGoTestHasTier(t *testing.T) {
 	parts := readSource(t, "scripts/test-parts.sh")
 	namesPart := regexp.MustCompile(`\(make test-all PARTS=([a-z0-9-]+)\)`)
-	constraint := regexp.MustCompile(`(?m)^//go:build (.*)`)
+	linux := build.Context{GOOS: "linux", GOARCH: "amd64", Compiler: "gc", ReleaseTags: build.Default.ReleaseTags}
+	ignoredByGo := regexp.MustCompile(`(^|/)(testdata/|[_.])`)
 	for _, name := range sourceFiles(t, `_test\.go$`) {
 		text := readSource(t, name)
-		tags := constraint.FindStringSubmatch(text)
-		if tags != nil && !slices.Contains([]string{"linux", "unix", "!wasip1"}, tags[1]) {
-			t.Errorf("%s: no tier builds with %q", name, tags[1])
+		built, err := linux.MatchFile(path.Join("../..", path.Dir(name)), path.Base(name))
+		if err != nil || !built || ignoredByGo.MatchString(name) {
+			t.Errorf("no tier builds %s (%v)", name, err)
 		}
 		for _, skip := range skips(t, name, text) {
 			part := namesPart.FindStringSubmatch(skip)
@@ -154,7 +202,11 @@ func skips(t *testing.T, name, text string) (calls []string) {
 		t.Fatal(err)
 	}
 	source := func(n ast.Node) string { return text[n.Pos()-file.FileStart : n.End()-file.FileStart] }
-	isSkip := regexp.MustCompile(`^(t|tb|f)\.Skip(f|Now)?$`).MatchString
+	receivers := "t"
+	for _, parameter := range regexp.MustCompile(`(\w+) +\*?testing\.(T|TB|F)\b`).FindAllStringSubmatch(text, -1) {
+		receivers += "|" + parameter[1]
+	}
+	isSkip := regexp.MustCompile(`(^|\.)(` + receivers + `)\.Skip(f|Now)?$`).MatchString
 	ast.Inspect(file, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.IfStmt:
