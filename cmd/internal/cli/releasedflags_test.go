@@ -2,6 +2,7 @@ package cli
 
 import (
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -39,8 +40,12 @@ func TestReleasedCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, file := range []string{"commands-v8.txt", "commands-v9.txt"} {
-		released, err := os.ReadFile(formatsDir + file)
+	files, _ := filepath.Glob(formatsDir + "commands-v*.txt")
+	if len(files) == 0 {
+		t.Fatal("no released commands were found")
+	}
+	for _, file := range files {
+		released, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}

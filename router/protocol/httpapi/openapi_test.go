@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -73,9 +74,17 @@ func TestOpenAPIHasTheRoutes(t *testing.T) {
 
 // Every route of a release still exists, under its operation ID.
 func TestReleasedRoutes(t *testing.T) {
-	released, err := os.ReadFile("../../../testdata/formats/routes-v9.txt")
-	if err != nil {
-		t.Fatal(err)
+	files, _ := filepath.Glob("../../../testdata/formats/routes-v*.txt")
+	var released []byte
+	for _, file := range files {
+		lines, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		released = append(released, lines...)
+	}
+	if len(released) == 0 {
+		t.Fatal("no released routes were found")
 	}
 	served := map[string]bool{}
 	for _, r := range routes() {
