@@ -71,7 +71,7 @@ func TestSinkCommandsKeepSecrets(t *testing.T) {
 	shown := r.run("sink list") + r.run("consumer list -o json") + r.run("job list -o json") + r.run("job show sink-hook") + r.run("cluster status") + r.run("audit list")
 	r.prints(shown, "retrying", receiver.URL, "create sink")
 	shown += r.exits(exit.Conflict, "sink create hook orders %s", url) + r.exits(exit.Refused, "sink create other orders %s --format jsonl", url)
-	r.run("debug bundle %s/bundle.zip --profile 100ms", dir)
+	r.run("debug bundle %s/bundle.zip --profile 100ms --timeout 2m", dir)
 	bundle, err := zip.OpenReader(filepath.Join(dir, "bundle.zip"))
 	if err != nil {
 		t.Fatal(err)

@@ -117,7 +117,8 @@ func TestDebugBundle(t *testing.T) {
 	}
 
 	file := filepath.Join(dir, "bundle.zip")
-	run(exit.OK, "debug", "bundle", file, "--profile", "100ms")
+	// The nodes take turns at the one profiler of this process, which is slow under the race detector.
+	run(exit.OK, "debug", "bundle", file, "--profile", "100ms", "--timeout", "2m")
 	z, err := zip.OpenReader(file)
 	if err != nil {
 		t.Fatal(err)
