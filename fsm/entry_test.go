@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -174,18 +173,8 @@ func TestFormats(t *testing.T) {
 	line("end, done", appendEnd(nil, txn.Done))
 	line("end, aborted", appendEnd(nil, txn.Aborted))
 
-	golden(t, "fsm-v1.txt", b.String())
-}
-
-func golden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("../testdata/formats", name)
-	if writeGolden {
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
+	const path = "../testdata/formats/fsm-v1.txt"
+	got := b.String()
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

@@ -44,11 +44,6 @@ func TestRecordsGolden(t *testing.T) {
 		text.WriteString(r.name + " " + hex.EncodeToString(r.bytes) + "\n")
 	}
 	path := filepath.Join("..", "testdata", "shardgroup", "records.golden")
-	if os.Getenv("IDB_TEST_GOLDEN") == "write" {
-		if err := os.WriteFile(path, []byte(text.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

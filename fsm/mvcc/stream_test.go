@@ -23,9 +23,6 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// writeGolden has the tests write their golden files anew (make golden).
-var writeGolden = os.Getenv("IDB_TEST_GOLDEN") == "write"
-
 func testEngine(t testing.TB, inline bool) *Engine {
 	t.Helper()
 	e, err := OpenEngine("state", EngineOptions{FS: pvfs.NewMem(), MemTableBytes: 256 << 10, CacheBytes: 1 << 20, InlineValues: inline})
@@ -357,11 +354,6 @@ func TestStreamFormat(t *testing.T) {
 	}
 	got := stream(t, e, 3, 77)
 	const path = "../../testdata/formats/snapshot-v1.bin"
-	if writeGolden {
-		if err := os.WriteFile(path, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

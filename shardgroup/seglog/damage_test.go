@@ -417,11 +417,6 @@ func writeV1(t *testing.T) []byte {
 // what it wrote.
 func TestFormatV1(t *testing.T) {
 	written := writeV1(t)
-	if os.Getenv("IDB_TEST_GOLDEN") == "write" {
-		if err := os.WriteFile(filepath.FromSlash(formatFile), written, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 	want, err := os.ReadFile(filepath.FromSlash(formatFile))
 	if err != nil {
 		t.Fatal(err)
