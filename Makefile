@@ -51,11 +51,11 @@ bench-all: ## the measurements of docs/benchmarks.md (PARTS as above)
 FIRST ?= 1
 SEEDS ?= 500
 SIMULATE = cd cmd/internal/proof/sim && GODEBUG=tracebacklabels=1 $(GOTEST) -timeout 2h
+PLANS = $(if $(LOAD),-load '$(LOAD)') $(if $(MOVES),-moves=$(MOVES)) $(if $(MAINTENANCE),-maintenance=$(MAINTENANCE))
 
 .PHONY: sim
 sim: ## SEEDS random failure scenarios in virtual time from FIRST on, or one SEED until it fails (LOAD=a,b, MOVES=1, MAINTENANCE=1)
-	@$(SIMULATE) -run TestSeeds $(if $(SEED),-v -seed $(SEED),-seeds $(SEEDS) -first $(FIRST)) \
-		$(if $(LOAD),-load '$(LOAD)') $(if $(MOVES),-moves=$(MOVES)) $(if $(MAINTENANCE),-maintenance=$(MAINTENANCE))
+	@$(SIMULATE) -run TestSeeds $(if $(SEED),-v -seed $(SEED),-seeds $(SEEDS) -first $(FIRST)) $(PLANS)
 
 .PHONY: mutants
 mutants: ## check that the tests detect each deliberate defect (MUTANTS=a,b; SHARE=1/4; SHORT=1: with make test alone)
@@ -88,7 +88,7 @@ rules: ## state machines and leaders stepped over plain logs, with RULES seeds e
 
 .PHONY: linksim
 linksim: ## SEEDS random failure scenarios of three linked clusters in virtual time, from FIRST on, or one SEED
-	@$(SIMULATE) -run TestLinkSeeds -linkseeds $(if $(SEED),1,$(SEEDS)) -first $(or $(SEED),$(FIRST))
+	@$(SIMULATE) -run TestLinkSeeds -linkseeds $(if $(SEED),1,$(SEEDS)) -first $(or $(SEED),$(FIRST)) $(PLANS)
 
 .PHONY: soak
 soak: ## real nodes under mixed load and random kills for SOAKTIME (default 10m)
@@ -128,7 +128,7 @@ sdk-test: build ## each SDK's own tests (CLIENTS=a,b selects)
 	@bash scripts/sdks.sh test
 
 .PHONY: conformance
-conformance: build ## the scenarios of testdata/conformance with all four clients (CLIENTS, RUN; PLANTED=1: with planted bugs)
+conformance: build ## the scenarios of testdata/conformance with all four clients (CLIENTS, RUN=FILE/NAME; PLANTED=1: with planted bugs)
 	@CLIENTS="$(or $(CLIENTS),go typescript python rust)" bash scripts/sdks.sh setup conformance
 
 .PHONY: plugins
@@ -188,7 +188,7 @@ dashboard-test: build $(WEB_MODULES) ## the dashboard in Chromium on a real clus
 
 .PHONY: manual
 manual: ## run the samples of the README and the manual (RUN selects pages, as in docs_query)
-	$(GOTEST) -v -parallel 3 -timeout 30m ./cmd/idb -run '^TestManual$$/$(RUN)'
+	$(GOTEST) -v -parallel 3 -timeout 30m ./cmd/idb -run '^TestManual$$/($(RUN))'
 
 .PHONY: site
 site: ## dist/site: the manual as static files, with search

@@ -50,28 +50,36 @@ for part in $selected; do
     }
 done
 
-# identify prints the commit, and a hash of the uncommitted changes. Those exclude the inputs that fuzzers leave.
-identify() (
+# content prints the hash of the working tree, without the new inputs that fuzzers leave.
+content() (
     index=$(git rev-parse --git-path index)
     export GIT_INDEX_FILE=$PWD/bin/parts/index.$$
     trap 'rm -f "$GIT_INDEX_FILE"' EXIT
     cp -p "$index" "$GIT_INDEX_FILE"
+    git add --update
     git add --all --ignore-errors -- ':(exclude,glob)**/testdata/fuzz/**' 2>/dev/null || true
-    tree=$(git write-tree)
-    name=$(git rev-parse --short=8 HEAD)
-    [ "$tree" = "$(git rev-parse 'HEAD^{tree}')" ] || name+=+${tree:0:8}
-    echo "$name"
+    git write-tree
 )
 
-# These variables change what a part tests. Results with any of them are kept apart from those of full runs.
+# options prints the variables that the scripts and the Makefile read, except those that only locate something.
+options() {
+    local places='APPS_DIR|BEANIE|CHROMIUM|CI|.*_TESTS|GO|LLAMA_SERVER|MONGOD|MONGOENGINE|MONGOOSE|PORT|TMPDIR|VERSION|WORKDIR'
+    # shellcheck disable=SC2016 # the $ are the pattern's
+    git grep -ohE '\$\{[A-Z_]+:?[-+=]|\$\((if|or) \$\([A-Z_]+|^[A-Z_]+ \?=' -- 'scripts/*.sh' Makefile |
+        grep -oE '[A-Z_]+' | grep -vxE "$places" | sort -u
+}
+
+# An option can make a part test less, so results with one are kept apart.
 settings=
-for variable in APPS BEFORE CLIENTS FIRST FUZZTIME IDB_TEST_BINARY IDB_TEST_SEED INSTALL_ONLY LOAD MAINTENANCE MOVES MUTANTS \
-    PHASES PLANTED QUERIES RELEASES RUN SEED SEEDS SERVERS SHARE SHORT SOAKTIME SUITES; do
+for variable in IDB_TEST_SEED $(options); do
     [ -z "${!variable:-}" ] || settings+=" $variable=${!variable}"
 done
 
+# Results belong to a commit, and to the changes that are not yet committed.
 mkdir -p bin/parts
-sources=$(identify)
+tree=$(content)
+sources=$(git rev-parse --short=8 HEAD)
+[ "$tree" = "$(git rev-parse 'HEAD^{tree}')" ] || sources+=+${tree:0:8}
 results=bin/parts/$tier/$sources
 [ -z "$settings" ] || results+=-$(git hash-object --stdin <<<"$settings" | cut -c1-8)
 mkdir -p "$results"
@@ -103,7 +111,7 @@ run() {
     trap 'kill $!; wait; exit 130' HUP INT TERM
     wait $! || status=$?
     trap - HUP INT TERM
-    if [ "$(identify)" != "$sources" ]; then
+    if [ "$(content)" != "$tree" ]; then
         echo "the sources changed while $part ran, so it has no result (to edit meanwhile, use a second worktree)" >&2
         exit 1
     fi

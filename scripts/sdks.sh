@@ -40,7 +40,9 @@ fi
 for target in "$@"; do
     if [ "$target" = conformance ]; then
         # The clients mostly wait for elections and timeouts, so all run at once.
-        run="TestConformance//${RUN:-}"
+        run=TestConformance
+        # Go splits a pattern at each / and | outside parentheses.
+        [ -z "${RUN:-}" ] || run="^TestConformance\$//(${RUN/\//)/(})"
         [ -z "${PLANTED:-}" ] || run=TestPlantedBugs
         ${GO:-go} test ./cmd/internal/proof/conformance -count 1 -timeout 20m -parallel 3 -run "$run" ${PLANTED:+-v -planted} \
             -idb "$PWD/bin/idb" -clients "$present"

@@ -11,9 +11,14 @@ import (
 
 const sampleParts = `
 part_one() { echo one >>bin/ran; }
-part_two() { echo two >>bin/ran; }
+part_two() { echo two${SPECS:-} >>bin/ran; }
 part_edits() { echo >>Makefile; }
 part_fuzzes() { mkdir -p a/testdata/fuzz && touch a/testdata/fuzz/input; }
+`
+
+const partsShell = `
+parts() { bash scripts/parts.sh test "$@"; }
+commit() { git -c user.name=test -c user.email=test@localhost commit -qm sample; }
 `
 
 // partsRepository returns a function that runs a command in a repository with scripts/parts.sh and sampleParts.
@@ -21,7 +26,7 @@ func partsRepository(t *testing.T) func(command string) (output string, ok bool)
 	dir := t.TempDir()
 	files := map[string]string{
 		".gitignore":               "bin\n",
-		"Makefile":                 "build:\n",
+		"Makefile":                 "SEEDS ?= 9\nbuild:\n",
 		"old_test.go":              "",
 		"scripts/parts.sh":         readSource(t, "scripts/parts.sh"),
 		"scripts/prerequisites.sh": "",
@@ -36,13 +41,13 @@ func partsRepository(t *testing.T) func(command string) (output string, ok bool)
 		}
 	}
 	run := func(command string) (string, bool) {
-		cmd := exec.Command("bash", "-ec", `parts() { bash scripts/parts.sh test "$@"; }; `+command)
+		cmd := exec.Command("bash", "-ec", partsShell+command)
 		cmd.Dir = dir
 		cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir}
 		out, err := cmd.CombinedOutput()
 		return string(out), err == nil
 	}
-	if out, ok := run("git init -q && git add . && git -c user.name=test -c user.email=test@localhost commit -qm first"); !ok {
+	if out, ok := run("git init -q && git add . && commit"); !ok {
 		t.Fatal(out)
 	}
 	return run
@@ -64,9 +69,11 @@ func TestPartsRunner(t *testing.T) {
 		{"no part", "parts ,", `names no part`, false},
 		{"results are kept", "parts one >/dev/null; parts two", `one +passed`, true},
 		{"a narrowed run", "SEEDS=1 parts one; parts two", `(?s)with SEEDS=1.*one +passed.*one +not run`, true},
+		{"an option of a script", "SPECS=x parts one; parts two", `(?s)with SPECS=x.*one +passed.*one +not run`, true},
 		{"an edit during a part", "parts edits,one", `the sources changed while edits ran`, false},
 		{"its result", "parts edits || git checkout -q .; parts one", `edits +not run`, true},
 		{"an input that the fuzzer leaves", "parts fuzzes,one", `(?s)one +passed.*fuzzes +passed`, true},
+		{"a changed input", "parts fuzzes; git add a; commit; rm -r a; parts one; git checkout .; parts two", `one +not run\ntwo +passed`, true},
 		{"a deleted file", "rm old_test.go; parts one", `one +passed`, true},
 		{"a link and a nested repository", "ln -s scripts link; git init -q nested; parts one", `one +passed`, true},
 		{"a renamed file", "touch a; parts one >/dev/null; mv a b; parts two", `one +not run`, true},

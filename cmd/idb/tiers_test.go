@@ -71,7 +71,7 @@ func TestEveryTargetHasTier(t *testing.T) {
 	for _, call := range regexp.MustCompile(`\bmake((?: [a-z][\w-]*)+)`).FindAllStringSubmatch(tierCommands(t), -1) {
 		called = append(called, strings.Fields(call[1])...)
 	}
-	for _, rule := range regexp.MustCompile(`(?m)^(\w[\w. -]*):([^=]|$)`).FindAllStringSubmatch(readSource(t, "Makefile"), -1) {
+	for _, rule := range regexp.MustCompile(`(?m)^(\w[\w./ -]*):([^=]|$)`).FindAllStringSubmatch(readSource(t, "Makefile"), -1) {
 		for _, target := range strings.Fields(rule[1]) {
 			if !slices.Contains(called, target) {
 				t.Errorf("neither .ci/run nor scripts/test-parts.sh calls make %s", target)
@@ -143,7 +143,13 @@ func TestPartsLeaveNothingOut(t *testing.T) {
 		long() { echo "$@"; }
 		gotest() { go list "$1"; }
 		for part in $(compgen -A function part_long-) part_chaos part_scenarios; do $part; done`)
+	raced := shell(`GO=go; source scripts/test-parts.sh
+		race() { go list "$@"; }
+		for part in $(compgen -A function part_race-); do $part; done`)
 	for _, pkg := range shell("go list ./...") {
+		if !slices.Contains(raced, pkg) {
+			t.Errorf("no part tests %s with the race detector", pkg)
+		}
 		if !slices.Contains(tested, pkg) {
 			t.Errorf("no part tests %s without -short", pkg)
 		}

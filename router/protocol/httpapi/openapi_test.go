@@ -75,13 +75,13 @@ func TestOpenAPIHasTheRoutes(t *testing.T) {
 // Every route of a release still exists, under its operation ID.
 func TestReleasedRoutes(t *testing.T) {
 	files, _ := filepath.Glob("../../../testdata/formats/routes-v*.txt")
-	var released []byte
+	var released string
 	for _, file := range files {
 		lines, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
+		if err != nil || len(lines) == 0 {
+			t.Fatalf("%s has no routes: %v", file, err)
 		}
-		released = append(released, lines...)
+		released += strings.TrimSpace(string(lines)) + "\n"
 	}
 	if len(released) == 0 {
 		t.Fatal("no released routes were found")
@@ -90,7 +90,7 @@ func TestReleasedRoutes(t *testing.T) {
 	for _, r := range routes() {
 		served[r.method+" "+strings.ReplaceAll(r.path, "...}", "}")+" "+r.id] = true
 	}
-	for route := range strings.Lines(string(released)) {
+	for route := range strings.Lines(released) {
 		if !served[strings.TrimSpace(route)] {
 			t.Errorf("this route was released, and is gone: %s", route)
 		}

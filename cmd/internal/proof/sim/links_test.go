@@ -14,6 +14,9 @@ var linkSeedsFlag = flag.Int("linkseeds", 5, "how many seeds of linked clusters 
 // TestLinkSeeds runs three linked clusters under random faults.
 func TestLinkSeeds(t *testing.T) {
 	checkFlags(t)
+	if *loadFlag != "" || *movesFlag || *maintFlag {
+		t.Fatal("-load, -moves and -maintenance do not apply to linked clusters")
+	}
 	seeds := *linkSeedsFlag
 	if testing.Short() {
 		seeds = min(seeds, 2)

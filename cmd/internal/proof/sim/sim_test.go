@@ -154,7 +154,7 @@ func fail(t *testing.T, p *Plan, res *Result, again string) {
 func checkFlags(t *testing.T) {
 	t.Helper()
 	flag.Visit(func(f *flag.Flag) {
-		if f.Name == "seed" && *seedFlag == 0 {
+		if (f.Name == "seed" || f.Name == "first") && f.Value.String() == "0" {
 			t.Fatal("seeds begin at 1")
 		}
 	})
