@@ -121,6 +121,10 @@ func TestUniqueBuildResumes(t *testing.T) {
 		c.Groups[1].SetLeader("n1")
 		c.Groups[2].SetLeader("n2")
 		c.CreateIndex(t, "items", api.IndexSpec{Fields: By("n").Fields, Unique: true})
+		for _, n := range c.Nodes {
+			// A call that times out can leave a transaction to the leaders' recovery, which this cluster lacks.
+			n.Router.Opts.AttemptTimeout = 2 * time.Second
+		}
 		c.Mu.Lock()
 		c.Intercept = func(_, _ placement.NodeID, kind api.Kind) error {
 			if kind == api.KindGroupTxn {
@@ -141,13 +145,16 @@ func TestUniqueBuildResumes(t *testing.T) {
 		c.Groups[1].SetLeader("n2")
 		c.Groups[2].SetLeader("n1")
 		defer run(t, c)()
-		for {
+		for resumed := time.Now(); ; {
 			reply, err := request(c, "")
 			if err != nil {
 				t.Fatal(err)
 			}
 			if len(reply.Jobs) == 0 {
 				break
+			}
+			if time.Since(resumed) > 10*time.Minute {
+				t.Fatalf("the build does not end: %+v", reply.Jobs[0])
 			}
 			for _, task := range reply.Jobs[0].Tasks { // the local index counts half
 				if task.Done != 0 && task.Done <= (task.Total+200)/2 {
