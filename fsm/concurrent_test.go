@@ -139,7 +139,7 @@ func readersBesideWriter(t *testing.T, words int, last uint64) {
 		t.Error(err)
 	}
 	if a, b := r.rows(), twin.rows(); a != b {
-		t.Error(diff(a, b))
+		t.Errorf("the replicas differ: %s", diff(a, b))
 	}
 	if m, err := r.Engine().Metrics(); err != nil || (m.NewestHits > 0) != (words < 100) {
 		t.Errorf("%d reads were answered from memory, %v", m.NewestHits, err)

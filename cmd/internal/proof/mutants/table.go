@@ -104,6 +104,7 @@ var (
 	offers          = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestTransferToNobody$", seconds: 60}
 	besideWriter    = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersBesideWriter$", seconds: 60}
 	queries         = catcher{ring: "unit", pkg: "fsm/query", run: "^TestAgainstNaive$", seconds: 10}
+	matches         = catcher{ring: "unit", pkg: "fsm/query", run: "^TestMatch$", seconds: 10}
 	wholeQueries    = catcher{ring: "unit", pkg: "fsm/query", run: "^TestFindsAgainstNaive$", seconds: 10}
 	updates         = catcher{ring: "unit", pkg: "fsm/query", run: "^TestUpdatesAgainstNaive$", seconds: 10}
 	jumps           = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestHistoryIsKeptByElapsedTime$", seconds: 60}
@@ -335,7 +336,7 @@ var table = []row{
 	{mutant.HorizonUnread, "history below the horizon is answered as it is", ruleShard, `broken promise`, 5000},
 	{mutant.NewestUndated, "a read at a time takes the newest version remembered", besideWriter, `written at`, 3},
 	{mutant.NewestFilledLate, "a reader's old version is remembered as the newest", filled, `version 1, want 2`, 3},
-	{mutant.NewestOutlives, "what is remembered outlives an installed snapshot", besideWriter, `was seen, then b of|written at`, 3},
+	{mutant.NewestOutlives, "what is remembered outlives an installed snapshot", besideWriter, `was seen, then b of|written at|the replicas differ`, 3},
 	{mutant.DropLeavesRows, "a dropped collection's documents stay", ruleShard, `stored`, 1000},
 	{mutant.NameReused, "a name is free before its drop is done", rulePlacement, `the model says`, 1000},
 	{mutant.CollectionIDAgain, "the ID of a dropped collection is given again", rulePlacement, `the model says`, 1000},
@@ -380,7 +381,7 @@ var table = []row{
 	{mutant.QueryClasses, "comparisons mix types", queries, `naive evaluator`, 3},
 	{mutant.QueryOrder, "the order of fields does not matter", queries, `naive evaluator`, 3},
 	{mutant.QueryArrayWhole, "an array is compared by its elements only", queries, `naive evaluator`, 3},
-	{mutant.QueryNumberRound, "numbers compare as doubles", queries, `naive evaluator`, 3},
+	{mutant.QueryNumberRound, "numbers compare as doubles", matches, `9007199254740993`, 1},
 	{mutant.QuerySortFirst, "an array is sorted by its first element", queries, `naive evaluator`, 3},
 	{mutant.QueryShowsMore, "a projection shows values beside maps", wholeQueries, `naive evaluator`, 3},
 	{mutant.UpdateWraps, "$inc wraps around", updates, `naive updater`, 3},
