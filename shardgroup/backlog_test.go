@@ -3,16 +3,19 @@ package shardgroup
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
 )
 
 // A follower whose machine is slower than its log takes no more entries than are to wait in memory.
 func TestFollowerTakesWhatItsMachineCanApply(t *testing.T) {
-	c := seeded(t, 3, 1, nil)
+	// The leader must keep its office while it writes large entries, also under the race detector.
+	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.Timing.Heartbeat = time.Second })
 	l := c.leader(1)
 	slow := c.group(c.order[0], 1)
 	if slow == l {
@@ -23,6 +26,8 @@ func TestFollowerTakesWhatItsMachineCanApply(t *testing.T) {
 	c.equal(1)
 	// Its machine stands still at a mark.
 	slow.host.surveys.mu.Lock()
+	release := sync.OnceFunc(slow.host.surveys.mu.Unlock)
+	defer release() // or a failure could not close the cluster
 	if _, err := l.Mark(ctxFor(t, 30*time.Second), fsm.Mark{ID: [16]byte{1}}); err != nil {
 		t.Error(err)
 	}
@@ -32,6 +37,6 @@ func TestFollowerTakesWhatItsMachineCanApply(t *testing.T) {
 	if within(2*time.Second, func() bool { return slow.raft.LastIndex() == l.raft.LastIndex() }) {
 		t.Errorf("the follower has taken entries up to %d, and its machine is at %d", slow.raft.LastIndex(), slow.applied.load())
 	}
-	slow.host.surveys.mu.Unlock()
+	release()
 	c.equal(1)
 }
