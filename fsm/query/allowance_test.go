@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/testutil"
+	"github.com/impossibledb/idb/fsm/testutil/race"
 )
 
 // anyOf is a filter with a condition on x for each number below count.
@@ -27,7 +28,8 @@ func TestCountedRepetitionsAreNotUnrolled(t *testing.T) {
 		})
 		var f *Filter
 		var err error
-		if n := testutil.Allocated(func() { f, err = ParseFilter(raw, Options{}) }); err != nil || n > 64<<20 {
+		// Under the race detector, sync.Pool drops the buffers of Go's regexp package at random.
+		if n := testutil.Allocated(func() { f, err = ParseFilter(raw, Options{}) }); err != nil || n > 64<<20 && !race.Enabled {
 			t.Fatalf("%d bytes, %v", n, err)
 		}
 		for length, want := range map[int]bool{repeats * 1000: true, repeats*1000 - 1: false} {
