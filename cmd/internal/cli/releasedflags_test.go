@@ -41,8 +41,10 @@ func TestReleasedCommands(t *testing.T) {
 		}
 	}
 	files, _ := filepath.Glob(formatsDir + "commands-v*.txt")
-	if len(files) == 0 {
-		t.Fatal("no released commands were found")
+	for _, name := range []string{"commands-v8.txt", "commands-v9.txt"} {
+		if !slices.Contains(files, formatsDir+name) {
+			t.Fatalf("%s is missing", name)
+		}
 	}
 	for _, file := range files {
 		released, err := os.ReadFile(file)
