@@ -14,7 +14,7 @@ import (
 
 // A follower whose machine is slower than its log takes no more entries than are to wait in memory.
 func TestFollowerTakesWhatItsMachineCanApply(t *testing.T) {
-	// The leader must keep its office while it writes large entries, also under the race detector.
+	// No election may begin while the leader writes large entries, also under the race detector.
 	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.Timing.Heartbeat = time.Second })
 	l := c.leader(1)
 	slow := c.group(c.order[0], 1)
