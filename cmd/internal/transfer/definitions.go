@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/catalog"
 	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
@@ -22,6 +23,23 @@ func listIndexes(ctx context.Context, coll *client.Collection) (all []api.IndexI
 		all = append(all, infos[i].Wire())
 	}
 	return all, err
+}
+
+// warnOfByteIndexes names the indexes that will go on comparing bytes when a collection gets its default collation,
+// except those that the import defines. A failure to read them does not stop the import.
+func warnOfByteIndexes(ctx context.Context, coll *client.Collection, imported func(*api.IndexInfo) bool, say func(string, ...any)) {
+	policies, err := coll.Policies(ctx)
+	if err != nil || api.FindPolicy(policies, api.PolicyCollation) != nil {
+		return
+	}
+	indexes, _ := listIndexes(ctx, coll)
+	for _, x := range indexes {
+		if x.Spec.Kind != "" || len(x.Spec.Collation) > 0 || x.Spec.IsAutomatic() || imported(&x) {
+			continue
+		}
+		say("%s: warning: the index %s does not get the default collation, so queries of strings cannot use it (drop it and create it again)",
+			coll.Name(), display.Printable(x.Spec.Name))
+	}
 }
 
 // addIndexes creates the defined indexes that a collection lacks, and waits for their builds. problems

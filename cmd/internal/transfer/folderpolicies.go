@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/validator"
+	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/feature"
 	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
@@ -244,6 +245,9 @@ func (m *liveCopy) settlePolicies(ctx context.Context, p *livePart, options doc.
 	}
 	if schema != nil && schema.JSONSchema == nil {
 		have.Policies = []api.Policy{{Kind: api.PolicySchema, Body: doc.AppendNull(nil)}} // any other replaces it
+	}
+	if want.Policy(api.PolicyCollation) != nil {
+		warnOfByteIndexes(ctx, m.store(p), catalog.Defined, m.report) // the defined ones become the source's
 	}
 	plan := feature.CopyRules().Plan(have, want, definition.LiveImport)
 	for _, omitted := range plan.Omitted {

@@ -270,7 +270,8 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 	}
 	var plan definition.Plan
 	if meta != nil {
-		if plan = feature.CopyRules().Plan(nil, meta.descriptor(job.collection), definition.Import); plan.Excluded != "" {
+		want := meta.descriptor(job.collection)
+		if plan = feature.CopyRules().Plan(nil, want, definition.Import); plan.Excluded != "" {
 			return exit.With(exit.Incomplete, fmt.Errorf("%s was not imported: it is %s", job.collection, plan.Excluded))
 		}
 		if err := create(ctx, func(ctx context.Context) error {
@@ -280,6 +281,10 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 		}
 		if lacks(plan.Omitted...); len(meta.unsupported) > 0 {
 			lacks(unsupportedOptionsText(meta.unsupported))
+		}
+		if want.Policy(api.PolicyCollation) != nil {
+			inFile := func(x *api.IndexInfo) bool { return definition.IndexNamed(want, x.Spec.Name) != nil }
+			warnOfByteIndexes(ctx, m.db.Collection(job.collection), inFile, bar.Line)
 		}
 		if m.DryRun {
 			plan = definition.Plan{}

@@ -267,3 +267,31 @@ func TestLinkWarnsOfOwnAuditSetting(t *testing.T) {
 		us.script(sample.Steps{{Command: "link status", Prints: "not audited", Await: true}})
 	}, "audit")
 }
+
+func TestImportNamesIndexesWithoutItsCollation(t *testing.T) {
+	for _, from := range []string{"folder", "server"} {
+		t.Run(from, func(t *testing.T) {
+			runScenario(t, func(w *world) {
+				source := w.start()
+				source.script(sample.Steps{sample.Run(`index create $C price --name copied --collation {"locale":"simple"} --wait 1m`)})
+				command := "import --once --from " + source.mongoURL(source.database)
+				if from == "folder" {
+					source.operate("export --folder $DIR/export")
+					command = "import --folder $DIR/export"
+				}
+				w.newCluster().items().script(sample.Steps{
+					sample.Run("collection create $C"),
+					sample.Run("index create $C text --global --name bytes --wait 1m"),
+					sample.Run(`index create $C code --name french --collation {"locale":"fr"} --wait 1m`),
+					sample.Run("index create $C place --geo --name map --wait 1m"),
+					{Command: command, Prints: "the index bytes does not get the default collation", Omits: "index (copied|french|map|_id_) does"},
+					{Command: command, Omits: "does not get the default collation"},
+					sample.Prints(`find $C '{"text":"GREEN TEA A"}'`, `"_id":"a"`),
+					sample.Run("index drop $C bytes"),
+					sample.Run("index create $C text --global --name bytes --wait 1m"),
+					sample.Prints(`find $C '{"text":"GREEN TEA A"}' --hint bytes`, `"_id":"a"`),
+				})
+			}, "default collation")
+		})
+	}
+}
