@@ -29,7 +29,9 @@ func fillPeople(t *testing.T, c *FakeCluster) {
 }
 
 // TestOperatorsByIndex counts the index entries and documents that a query reads.
-func TestOperatorsByIndex(t *testing.T) {
+func TestOperatorsByIndex(t *testing.T) { InVirtualTime(t, testOperatorsByIndex) }
+
+func testOperatorsByIndex(t *testing.T) {
 	defer func(d time.Duration) { scan.TimeSlice = d }(scan.TimeSlice)
 	scan.TimeSlice = time.Hour
 	c := NewFakeCluster(t, 3, 2)

@@ -145,7 +145,9 @@ func setLearning(t testing.TB, p plan.Policy) {
 // TestLearning: where the static plan is at least five times off the best one, the learned plan is within 1.5
 // times after 100 executions. Each case runs at a snapshot and as an optimistic read, which learn separately
 // here because their projections differ.
-func TestLearning(t *testing.T) {
+func TestLearning(t *testing.T) { InVirtualTime(t, testLearning) }
+
+func testLearning(t *testing.T) {
 	c := newOrders(t, "created", "status", "stage", "city", "region", "batch", "user")
 	// One batch is far larger than all others, and newer than the statistics.
 	c.put(orderCount, orderCount+600, func(i int) M { return M{"created": -i, "batch": 1e6, "user": 1000 + i%300} })
@@ -189,7 +191,9 @@ func TestLearning(t *testing.T) {
 }
 
 // TestLearnedPlan follows one query through its life.
-func TestLearnedPlan(t *testing.T) {
+func TestLearnedPlan(t *testing.T) { InVirtualTime(t, testLearnedPlan) }
+
+func testLearnedPlan(t *testing.T) {
 	c := newOrders(t, "created", "status")
 	q := c.latest("archived")
 	best := c.best(q)
@@ -282,7 +286,9 @@ func TestTrialsLoseLittle(t *testing.T) {
 }
 
 // TestTrialIsNotValidated: what an optimistic read's trial reads is not in its read set.
-func TestTrialIsNotValidated(t *testing.T) {
+func TestTrialIsNotValidated(t *testing.T) { InVirtualTime(t, testTrialIsNotValidated) }
+
+func testTrialIsNotValidated(t *testing.T) {
 	setLearning(t, plan.Policy{Frequent: 1, Wins: 100, Margin: 1000})
 	c := NewFakeCluster(t, 1, 2)
 	FillItems(t, c, 100)
@@ -310,7 +316,9 @@ func TestTrialIsNotValidated(t *testing.T) {
 }
 
 // TestFailedProbeIsNotValidated: what a probe has read before it was stopped is not in the read set.
-func TestFailedProbeIsNotValidated(t *testing.T) {
+func TestFailedProbeIsNotValidated(t *testing.T) { InVirtualTime(t, testFailedProbeIsNotValidated) }
+
+func testFailedProbeIsNotValidated(t *testing.T) {
 	c := newOrders(t, "created", "status")
 	q := c.latest("archived")
 	for i := 0; i < 20 && planStats(c.FakeCluster).Promotions < 2; i++ {

@@ -156,7 +156,9 @@ func TestStreamEndsWithoutSubscribers(t *testing.T) {
 
 // A subscription delivers a commit in statement order and resumes after any of its changes, also if the
 // commit is larger than a page and than what the subscription sorts at once.
-func TestSubscriptionOrder(t *testing.T) {
+func TestSubscriptionOrder(t *testing.T) { InVirtualTime(t, testSubscriptionOrder) }
+
+func testSubscriptionOrder(t *testing.T) {
 	for _, tc := range []struct{ writes, pad, budget, resumeEvery int }{{12, 0, sortBytes, 1}, {40, 100, 1000, 7}, {220, 60 << 10, 8 << 20, 150}} {
 		c := NewFakeCluster(t, 3, 3)
 		subscribe := func(token []byte) *Subscription {
