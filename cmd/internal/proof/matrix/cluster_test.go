@@ -23,6 +23,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/login"
+	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/cmd/internal/cli"
 	"github.com/impossibledb/idb/cmd/internal/proof/sim"
@@ -262,11 +263,26 @@ func (c *cluster) collections() (all []api.Descriptor) {
 	return all
 }
 
+// withoutProgress prints a policy without what a job changes when it has checked a reference.
+func withoutProgress(p api.Policy) string {
+	if p.Kind != api.PolicyReferences {
+		return fmt.Sprint(p)
+	}
+	references, err := reference.Decode(p.Body)
+	for i := range references {
+		references[i].State = ""
+	}
+	return fmt.Sprint(references, err)
+}
+
 // state prints the definitions and documents that a rejected command must leave as they are.
 func (c *cluster) state() string {
 	var text strings.Builder
 	for _, d := range c.collections() {
-		fmt.Fprintln(&text, d.Collection.Name, d.Collection.Options, d.Collection.Audited, d.Policies)
+		fmt.Fprintln(&text, d.Collection.Name, d.Collection.Options, d.Collection.Audited)
+		for _, p := range d.Policies {
+			fmt.Fprintln(&text, withoutProgress(p))
+		}
 		for _, x := range d.Indexes {
 			fmt.Fprintln(&text, x.Spec)
 		}

@@ -109,6 +109,12 @@ func exportAndImport(w *world) {
 
 // liveImport reads the MongoDB port of a cluster.
 func liveImport(w *world) {
+	has := func(name string) bool {
+		return slices.ContainsFunc(w.samples, func(s sample.Sample) bool { return s.Name == name })
+	}
+	if has("time series") && has("capped collection") {
+		w.stop(rejected, "MongoDB has no capped time series")
+	}
 	source := w.newCluster().items()
 	source.define(func(s sample.Sample) bool { return s.InMongoDB })
 	source.fill(put)
@@ -318,7 +324,7 @@ func createUnderLink(w *world) {
 	for _, steps := range w.definition(all) {
 		variables := eu.variables()
 		for _, step := range steps {
-			eu.operateStep(step, variables)
+			eu.operateStep(step, variables, eu.cluster) // the link may still be delivering the previous step
 		}
 	}
 	eu.fill(w.insertion())

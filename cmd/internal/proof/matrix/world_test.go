@@ -192,13 +192,14 @@ func (c collection) script(steps []sample.Step, more ...string) {
 
 // operate runs a command of the operation. If the command is rejected, the cell ends.
 func (c collection) operate(command string) {
-	c.operateStep(sample.Run(command), c.variables())
+	c.operateStep(sample.Run(command), c.variables(), c.w.clusters...)
 }
 
-func (c collection) operateStep(step sample.Step, variables *strings.Replacer) {
+// operateStep is operate for a step that must leave some clusters unchanged if it is rejected.
+func (c collection) operateStep(step sample.Step, variables *strings.Replacer, unchanged ...*cluster) {
 	w := c.w
 	state := func() (all string) {
-		for _, c := range w.clusters {
+		for _, c := range unchanged {
 			all += c.state()
 		}
 		return all
