@@ -71,6 +71,30 @@ func (ss *session) unreserve() {
 	}
 }
 
+const (
+	// bufferedFactor is the bound of all connections' buffers, as a multiple of MaxAnswerBytes.
+	bufferedFactor = 4
+	// bufferPoll is how often a large response checks whether the buffers have room.
+	bufferPoll = 50 * time.Millisecond
+)
+
+// offer is outbox.offer, except that a large response also waits while the buffers of all connections are full.
+// Otherwise each connection could hold one.
+func (ss *session) offer(f *outgoing) (room <-chan struct{}, err error) {
+	if bytes := int64(f.hint()); bytes > pressedLimit && !ss.info.Peer {
+		all := &ss.server.answers
+		others := all.buffered.Add(bytes) - bytes
+		defer all.buffered.Add(-bytes) // the outbox counts what it has taken
+		if others >= bufferedFactor*all.max {
+			later := make(chan struct{})
+			time.AfterFunc(bufferPoll, func() { close(later) })
+			return later, nil
+		}
+	}
+	_, room, err = ss.out.offer(f)
+	return room, err
+}
+
 // await receives from a channel, and sends signs of life meanwhile. It returns false if the connection ends first.
 func await[T any](ss *session, signs *time.Ticker, ready <-chan T) bool {
 	for {

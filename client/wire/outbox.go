@@ -35,6 +35,7 @@ type outbox struct {
 	err    error  // set once; nothing is sent after it
 	taken  uint64 // bytes ever taken for writing
 	added  uint64 // bytes ever appended
+	held   int    // bytes in the two buffers, written or not
 	room   chan struct{}
 	idle   chan struct{} // closed when nothing is queued any more; nil: nobody asks
 
@@ -51,6 +52,9 @@ type outbox struct {
 type pressure struct {
 	bytes atomic.Int64
 	max   int64
+	// buffered is what the connections' buffers hold. Unlike bytes, it omits the responses that are not yet
+	// encoded, and includes the written part of a buffer.
+	buffered atomic.Int64
 }
 
 func (p *pressure) high() bool { return p != nil && p.bytes.Load() > p.max }
@@ -70,6 +74,15 @@ func (o *outbox) count(bytes int) {
 	if o.all != nil {
 		o.all.bytes.Add(int64(bytes))
 	}
+}
+
+// holdLocked adds to what the buffers hold, or subtracts. After a failure they count as empty.
+func (o *outbox) holdLocked(bytes int) {
+	if o.all == nil || o.err != nil {
+		return
+	}
+	o.held += bytes
+	o.all.buffered.Add(int64(bytes))
 }
 
 // keepBuffer is how large a write buffer is kept after use.
@@ -156,6 +169,7 @@ func (o *outbox) put(f *outgoing, limit int) (start uint64, room <-chan struct{}
 	start = o.added
 	o.added += uint64(f.size)
 	o.count(f.size)
+	o.holdLocked(f.size)
 	if o.busy || f.hold {
 		o.mu.Unlock()
 		return start, nil, nil
@@ -187,6 +201,7 @@ func (o *outbox) takeLocked() []byte {
 }
 
 func (o *outbox) recycleLocked(buf []byte) {
+	o.holdLocked(-len(buf))
 	if cap(buf) <= keepBuffer {
 		o.spare = buf[:0]
 	}
@@ -270,6 +285,7 @@ func (o *outbox) fail(err error) {
 		o.mu.Unlock()
 		return
 	}
+	o.holdLocked(-o.held)
 	o.err = err
 	close(o.stop)
 	if o.room != nil {

@@ -288,13 +288,17 @@ func (p *Responder) send(f outgoing) error {
 // take them. A refusal goes out in its place, at once and past every limit: it
 // is small, and who would wait here would keep the large answer in memory.
 func (p *Responder) shed(last bool) error {
-	refusal := api.Refuse(api.CodeOverloaded, "%s: the answer was given up, because the answers before it are not read (read them, then ask again)", p.r.request.Kind)
+	cause, advice := "the answers before it are not read", "read them, then ask again"
+	if p.r.session.out.backlog.Load() == 0 {
+		cause, advice = "too many responses wait for other clients", "retry later"
+	}
+	refusal := api.Refuse(api.CodeOverloaded, "%s: the answer was given up, because %s (%s)", p.r.request.Kind, cause, advice)
 	refusal.RetryAfterMillis = 100
 	if !last {
 		return refusal
 	}
 	if p.r.request.Kind.Mutates() {
-		refusal = api.Refuse(api.CodeOutcomeUnknown, "%s: the answer was given up, because the answers before it are not read (retry under the same request ID)", p.r.request.Kind)
+		refusal = api.Refuse(api.CodeOutcomeUnknown, "%s: the answer was given up, because %s (retry under the same request ID)", p.r.request.Kind, cause)
 	}
 	p.code = refusal.Code
 	p.r.session.refuseNow(p.r, refusal)

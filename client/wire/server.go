@@ -79,7 +79,8 @@ type ServerOptions struct {
 	// Past half of it the patience with clients that do not read is one second
 	// instead of StallTimeout; past all of it connections queue 64 KiB instead
 	// of MaxQueued, and those with more than 1 MiB waiting beyond that have
-	// further answers given up. Zero means 64 MiB.
+	// further answers given up. Past four times as much in their buffers, a
+	// response above 64 KiB waits in the same way. Zero means 64 MiB.
 	MaxAnswerBytes int64
 
 	// HelloTimeout is how long a new connection may take to say hello. Zero

@@ -384,7 +384,7 @@ func (ss *session) answer(r *inFlight, f *outgoing, last bool) (room <-chan stru
 	if f.tape = r.tape; f.tape != nil {
 		f.tape.Code = r.responder.code
 	}
-	_, room, err = ss.out.offer(f)
+	room, err = ss.offer(f)
 	switch {
 	case err == errTooLarge:
 		if last {

@@ -261,6 +261,72 @@ func TestMemoryShortensPatience(t *testing.T) {
 	})
 }
 
+// Each of many connections asks for one large response. Their buffers together stay bounded: the rest of the
+// responses wait if they are small enough, and are refused otherwise.
+func TestBuffersOfAllConnectionsAreBounded(t *testing.T) {
+	const clients, limit = 40, 1 << 20
+	for _, tc := range []struct{ size, refused int }{{512 << 10, 0}, {2 << 20, clients - 2}} {
+		shared := make([]byte, tc.size)
+		var buffered atomic.Int64
+		handler := HandlerFunc(func(_ context.Context, _ *Request, resp *Responder) {
+			if resp.Reply(shared) == nil {
+				buffered.Add(int64(tc.size))
+			}
+		})
+		bubble(t, ServerOptions{Handler: handler, MaxAnswerBytes: limit}, func(t *testing.T, s *Server, connect func() (net.Conn, <-chan struct{})) {
+			var conns []net.Conn
+			for range clients {
+				nc, _ := connect()
+				defer nc.Close()
+				greet(t, nc)
+				writeFrame(t, nc, Frame{Kind: api.KindGet, Request: 2})
+				synctest.Wait()
+				conns = append(conns, nc)
+			}
+			if most := int64(4*limit + tc.size); buffered.Load() > most {
+				t.Errorf("responses of %d bytes: %d bytes are in buffers, want at most %d", tc.size, buffered.Load(), most)
+			}
+			var readers sync.WaitGroup
+			var refused atomic.Int64
+			for _, nc := range conns {
+				readers.Go(func() {
+					f, err := ReadFrame(nc, api.MaxFrameBytes)
+					var e api.Error
+					if err == nil && f.Flags&FlagError != 0 && api.Decode(f.Body, &e) == nil && e.Code == api.CodeOverloaded {
+						refused.Add(1)
+					} else if err != nil || len(f.Body) != tc.size {
+						t.Errorf("a response of %d bytes has %d: %v", tc.size, len(f.Body), err)
+					}
+				})
+			}
+			readers.Wait()
+			if refused.Load() != int64(tc.refused) {
+				t.Errorf("%d responses of %d bytes were refused, want %d", refused.Load(), tc.size, tc.refused)
+			}
+		})
+	}
+}
+
+// A client that leaves without reading must not keep its part of the bound.
+func TestClosedConnectionFreesItsBuffers(t *testing.T) {
+	bubble(t, ServerOptions{Handler: echo, MaxAnswerBytes: 1 << 20}, func(t *testing.T, _ *Server, connect func() (net.Conn, <-chan struct{})) {
+		request := Frame{Kind: api.KindGet, Request: 2, Body: make([]byte, 5<<20)}
+		for _, reads := range []bool{false, true, true} {
+			nc, ended := connect()
+			greet(t, nc)
+			writeFrame(t, nc, request)
+			synctest.Wait()
+			if reads {
+				if f, err := ReadFrame(nc, api.MaxFrameBytes); err != nil || len(f.Body) != len(request.Body) {
+					t.Errorf("the response has %d bytes: %v", len(f.Body), err)
+				}
+			}
+			_ = nc.Close()
+			<-ended
+		}
+	})
+}
+
 // A server that says nothing at all is given up; one that answers pings is
 // waited for as long as the caller wishes.
 func TestKeepAlive(t *testing.T) {
