@@ -3,6 +3,7 @@ package api
 import (
 	"errors"
 	"fmt"
+	"reflect"
 
 	"github.com/tinylib/msgp/msgp"
 	"github.com/vmihailenco/msgpack/v5"
@@ -86,22 +87,38 @@ func SizeHint(m Message) int {
 			e := &m.Events[i]
 			size += 4*head + len(e.Place) + len(e.Doc.ID) + len(e.Doc.Body) + len(e.Was.ID) + len(e.Was.Body)
 		}
-	case *AggregatePage:
-		size += len(m.Results)
-	case *LockReply:
-		size += head + len(m.Result.Doc.ID) + len(m.Result.Doc.Body)
-	case *EvaluateReply:
-		size += len(m.Body)
-	case *AuditPage:
-		size += len(m.Records)
-	case *ReportReply:
-		size += len(m.Data)
-	case *RecordPage:
-		for i := range m.Requests {
-			size += head + len(m.Requests[i].Request)
-			for _, a := range m.Requests[i].Answers {
-				size += head + len(a.Bytes)
+	case *LivePage:
+		for i := range m.Updates {
+			size += head
+			for j := range m.Updates[i].Patches {
+				d := &m.Updates[i].Patches[j].Doc
+				size += head + len(d.ID) + len(d.Body)
 			}
+		}
+	default: // the cases above are frequent, and faster than reflection
+		size += sizeOf(reflect.ValueOf(m))
+	}
+	return size
+}
+
+// sizeOf estimates the encoded size of any part of a message.
+func sizeOf(v reflect.Value) int {
+	size := 9 // of a number, or of the header of anything else
+	switch v.Kind() {
+	case reflect.Pointer:
+		return sizeOf(v.Elem())
+	case reflect.String:
+		size += v.Len()
+	case reflect.Struct:
+		for i := range v.NumField() {
+			size += sizeOf(v.Field(i))
+		}
+	case reflect.Slice, reflect.Array:
+		if v.Type().Elem().Kind() == reflect.Uint8 {
+			return size + v.Len()
+		}
+		for i := range v.Len() {
+			size += sizeOf(v.Index(i))
 		}
 	}
 	return size

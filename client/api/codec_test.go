@@ -427,6 +427,36 @@ func TestSizeHint(t *testing.T) {
 }
 
 // BenchmarkHotMessages measures the requests and replies of gets, writes, commits and finds.
+// A server bounds its responses by their hints, so no message may omit a document from it.
+func TestSizeHintCountsEveryDocument(t *testing.T) {
+	const documentBytes = 64 << 10
+	var enlarge func(v reflect.Value, tag string, depth int)
+	enlarge = func(v reflect.Value, tag string, depth int) {
+		switch {
+		case depth > 8:
+		case v.Kind() == reflect.Struct:
+			for i := range v.NumField() {
+				enlarge(v.Field(i), v.Type().Field(i).Tag.Get("wire"), depth+1)
+			}
+		case v.Kind() == reflect.Pointer:
+			v.Set(reflect.New(v.Type().Elem()))
+			enlarge(v.Elem(), tag, depth+1)
+		case v.Kind() != reflect.Slice:
+		case v.Type().Elem().Kind() != reflect.Uint8:
+			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+			enlarge(v.Index(0), tag, depth+1)
+		case strings.Contains(tag, "document"):
+			v.SetBytes(msgp.AppendBytes(msgp.AppendString(msgp.AppendMapHeader(nil, 1), "a"), make([]byte, documentBytes)))
+		}
+	}
+	for _, m := range everyMessage() {
+		enlarge(reflect.ValueOf(m).Elem(), "", 0)
+		if hint, size := SizeHint(m), len(Append(nil, m)); hint < size-documentBytes/2 {
+			t.Errorf("%s has %d bytes, and a hint of %d", nameOf(m), size, hint)
+		}
+	}
+}
+
 func BenchmarkHotMessages(b *testing.B) {
 	body := randomDocument(rand.New(rand.NewPCG(1, 1)))
 	id := RequestID{Time: 1 << 60}
