@@ -310,7 +310,9 @@ func TestLongDocumentIsIndexedWhole(t *testing.T) {
 	}
 }
 
-func TestRepeatedWordIsReadOnce(t *testing.T) {
+func TestRepeatedWordIsReadOnce(t *testing.T) { InVirtualTime(t, testRepeatedWordIsReadOnce) }
+
+func testRepeatedWordIsReadOnce(t *testing.T) {
 	c := newCorpus(t, 1, searchIndex(t, `{"mappings":{"dynamic":true}}`), `{"t":"`+strings.Repeat("a ", 30_000)+`b"}`, `{"t":"c"}`)
 	for query, want := range map[string]string{
 		`{"text":{"path":"t","query":"` + strings.Repeat("a ", 1000) + `"}}`:     "a",
