@@ -262,7 +262,8 @@ func (m *liveCopy) settlePolicies(ctx context.Context, p *livePart, options doc.
 			err = awaitPolicy(ctx, m.store(p), x.Policy.Kind)
 		}
 		switch {
-		case exit.HasCode(err, api.CodeCollectionExists), exit.HasCode(err, api.CodeUnsupported), exit.HasCode(err, api.CodeBadPolicy), errors.Is(err, client.ErrDuplicate):
+		case exit.HasCode(err, api.CodeCollectionExists), exit.HasCode(err, api.CodeBadCollection),
+			exit.HasCode(err, api.CodeUnsupported), exit.HasCode(err, api.CodeBadPolicy), errors.Is(err, client.ErrDuplicate):
 			problems = append(problems, fmt.Sprintf("%s: the %s was not imported: %s", p.name, what, exit.OneLine(err)))
 		case err != nil:
 			return nil, err

@@ -295,3 +295,26 @@ func TestImportNamesIndexesWithoutItsCollation(t *testing.T) {
 		})
 	}
 }
+
+// A key vault cannot get a default collation. An import reports that, and copies the rest.
+func TestImportIntoVaultReportsCollation(t *testing.T) {
+	for _, from := range []string{"folder", "server"} {
+		t.Run(from, func(t *testing.T) {
+			runScenario(t, func(w *world) {
+				source := w.start()
+				command := "import --once --from " + source.mongoURL(source.database)
+				if from == "folder" {
+					source.operate("export --folder $DIR/export")
+					command = "import --folder $DIR/export"
+				}
+				target := w.newCluster().items()
+				target.script(sample.Steps{sample.Run("vault create --vault $C")})
+				r := target.execute(sample.Run(command), target.variables())
+				if r.code != exitIncomplete || !strings.Contains(r.text(), "collation was not imported") {
+					w.stop(failed, "exit code %d: %s", r.code, r.text())
+				}
+				target.has(source.snapshot())
+			}, "default collation")
+		})
+	}
+}
