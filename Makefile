@@ -29,11 +29,12 @@ demo: build ## three nodes with the cities of the world, until Ctrl-C (DEMO_ONCE
 	@bash scripts/demo.sh
 
 # Tests often wait, so more of them run at once than there are cores. The longest start first.
-LONGEST := ./shardgroup $(addprefix ./cmd/internal/,node proof/matrix cli proof/chaos proof/workload proof/sim)
+LONGEST := ./shardgroup $(addprefix ./cmd/internal/,node proof/matrix cli proof/chaos proof/workload proof/sim) ./router/protocol/httpapi
 
 .PHONY: test
 test: build ## the tests of every Go package (six minutes on two cores)
 	IDB_TEST_BINARY="$(CURDIR)/bin/idb" $(GOTEST) -short -p 3 -parallel 3 -timeout 20m \
+		-exec 'env "TMPDIR=$(shell bash scripts/tmpdir.sh)"' \
 		-toolexec 'bash "$(CURDIR)/scripts/keep-linked.sh" "$(CURDIR)/bin/linked"' $(LONGEST) ./...
 
 .PHONY: check

@@ -133,6 +133,7 @@ func TestPartsLeaveNothingOut(t *testing.T) {
 	shell := func(script string) []string {
 		cmd := exec.Command("bash", "-ec", script)
 		cmd.Dir = "../.."
+		cmd.Env = append(os.Environ(), "GOFLAGS=-find") // go list need not load dependencies
 		out, err := cmd.Output()
 		if err != nil {
 			t.Fatalf("%s: %v", script, err)

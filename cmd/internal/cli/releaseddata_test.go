@@ -31,6 +31,7 @@ type releasedCluster struct {
 	t        *testing.T
 	dev      *node.Dev
 	password string // its file
+	commands int    // counts those that it has run
 }
 
 func unpackFormat(t *testing.T, name string) string {
@@ -56,7 +57,7 @@ func startClusterAt(t *testing.T, dir string, now time.Time, config node.Config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &releasedCluster{t, dev, filepath.Join(t.TempDir(), "password")}
+	c := &releasedCluster{t: t, dev: dev, password: filepath.Join(t.TempDir(), "password")}
 	if err := os.WriteFile(c.password, []byte(fixturePassword), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +72,10 @@ func startClusterAt(t *testing.T, dir string, now time.Time, config node.Config)
 // idb runs a command as a user, or as nobody, and expects an exit code.
 func (c *releasedCluster) idb(user string, want int, args ...string) string {
 	c.t.Helper()
-	env := []string{"IDB_ADDR=" + strings.Join(c.dev.Addrs(), ","), "IDB_TIMEOUT=2m"}
+	// The nodes take turns. A command logs in at each node that it is given, which takes most of its time.
+	addrs := c.dev.Addrs()
+	c.commands++
+	env := []string{"IDB_ADDR=" + addrs[c.commands%len(addrs)], "IDB_TIMEOUT=2m"}
 	if user != "" {
 		env = append(env, "IDB_USER="+user, "IDB_PASSWORD_FILE="+c.password)
 	}
