@@ -5,6 +5,10 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 releases=${RELEASES:-0.1.0,0.2.0,0.3.0}
+if [ -z "${releases//[, ]/}" ]; then
+    echo "RELEASES=$releases names no release" >&2
+    exit 2
+fi
 for release in ${releases//,/ }; do
     dir=$(bash scripts/released.sh "$release")
     tests='^TestUpgrade$' first=false

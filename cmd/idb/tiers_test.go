@@ -80,12 +80,36 @@ func TestEveryTargetHasTier(t *testing.T) {
 	}
 }
 
+// A target of an SDK that checks or tests something runs only if a tier, a test or another target names it.
+func TestEverySDKTargetHasTier(t *testing.T) {
+	makefiles := sourceFiles(t, `^client/.*/Makefile$`)
+	heads := regexp.MustCompile(`(?m)^\.PHONY:.*$|^[\w -]+:`)
+	callers := tierCommands(t) + commands(t, "Makefile") + readSource(t, "cmd/internal/proof/conformance/frameworks_test.go")
+	for _, name := range makefiles {
+		callers += heads.ReplaceAllString(commands(t, name), "")
+	}
+	called := regexp.MustCompile(`[\w-]+`).FindAllString(callers, -1)
+	for _, name := range makefiles {
+		for _, rule := range regexp.MustCompile(`(?m)^([\w-]*(?:check|test|lint)[\w-]*):`).FindAllStringSubmatch(commands(t, name), -1) {
+			if !slices.Contains(called, rule[1]) {
+				t.Errorf("no tier calls the target %s of %s", rule[1], name)
+			}
+		}
+	}
+}
+
 // Scripts and other modules run only if something names them.
 func TestEveryScriptAndModuleHasTier(t *testing.T) {
 	callers := tierCommands(t) + commands(t, "Makefile")
-	scripts := sourceFiles(t, `^scripts/[^/]*\.sh$`)
+	scripts := sourceFiles(t, `^scripts/.*\.sh$`)
 	for _, script := range scripts {
-		callers += strings.ReplaceAll(commands(t, script), script, "")
+		text := strings.ReplaceAll(commands(t, script), script, "")
+		callers += text
+		for _, neighbor := range regexp.MustCompile(`[\s"]([\w-]+\.sh)\b`).FindAllStringSubmatch(text, -1) {
+			if neighbor[1] != path.Base(script) {
+				callers += path.Join(path.Dir(script), neighbor[1]) + "\n"
+			}
+		}
 	}
 	for _, script := range scripts {
 		if !strings.Contains(callers, script) && !strings.HasSuffix(script, "-parts.sh") {
