@@ -24,6 +24,17 @@ func sleepyLeader(id placement.NodeID, c *Config) {
 	}
 }
 
+// connectToVoters waits until n1 can ask n2 and n3. A write needs only one of them, and a connection that is still
+// in its handshake carries no question once its responses are held.
+func (c *cluster) connectToVoters() {
+	for _, id := range []placement.NodeID{"n2", "n3"} {
+		c.wait("a connection to "+string(id), func() bool {
+			_, err := c.node("n1").peers.CallIncarnation(ctxFor(c.t, time.Second), id, "", api.KindConfirm, encodeQuestions(nil))
+			return err == nil
+		})
+	}
+}
+
 // A voter's answer to an earlier question must not confirm a later read: it
 // was given before the voter elected somebody else.
 func TestReadIgnoresOldAnswers(t *testing.T) {
@@ -31,21 +42,16 @@ func TestReadIgnoresOldAnswers(t *testing.T) {
 	l := c.leadBy(1, "n1")
 	c.must(1, write(api.OpPut, "a", raw(t, map[string]any{"v": 1})))
 	old := c.node("n1").net
+	c.connectToVoters()
+	served := func(id placement.NodeID) uint64 { return c.node(id).host.confirm.served.Load() }
+	byN2, byN3 := served("n2"), served("n3")
 
 	// An early read asks the voters; their answers are on the way for long.
 	hold, pass := false, true
 	old.setIn(&hold)
 	early := make(chan error, 1)
 	go func() { early <- l.ReadIndex(ctxFor(t, 10*time.Second)) }()
-	c.wait("the early read's voters to be asked", func() bool {
-		n := 0
-		for _, p := range []placement.NodeID{"n2", "n3"} {
-			if c.node(p).host.confirm.served.Load() > 0 {
-				n++
-			}
-		}
-		return n == 2
-	})
+	c.wait("the early read's voters to be asked", func() bool { return served("n2") > byN2 && served("n3") > byN3 })
 	c.isolate("n1", true)
 	c.leader(1, "n1")
 	var next *Group
@@ -170,6 +176,7 @@ func TestSilentVoter(t *testing.T) {
 	if err := l.ReadIndex(ctxFor(t, 2*time.Second)); err != nil {
 		t.Fatal(err)
 	}
+	c.connectToVoters()
 	voters := map[placement.NodeID]bool{}
 	for _, id := range c.order {
 		if id == "n1" {

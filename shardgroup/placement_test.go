@@ -110,7 +110,9 @@ func TestPlacementGroup(t *testing.T) {
 				t.Errorf("propose at a follower: %v", err)
 			}
 		}
-		if s := p.Status(); s.ID != 0 || s.Leader == "" {
+		// The entries needed only one of the followers.
+		c.wait(string(id)+" to know the leader", func() bool { return p.Status().Leader != "" })
+		if s := p.Status(); s.ID != 0 {
 			t.Errorf("status: %+v", s)
 		}
 	}
