@@ -909,6 +909,10 @@ func TestLeadsAgainBeforeTheTransferEnds(t *testing.T) {
 	// Raft offers the leadership only after it has processed n2's answer to the last entry. A commit without n3 proves that.
 	c.isolate("n3", true)
 	c.must(1, write(api.OpPut, "a", raw(t, map[string]any{"v": 1})))
+	// The offer uses the connection for votes and confirmations, whose handshake must not be held back.
+	if err := g.ReadIndex(ctxFor(t, 5*time.Second)); err != nil {
+		t.Fatal(err)
+	}
 	c.isolate("n3", false)
 	pass := false
 	n := c.node("n1").net
