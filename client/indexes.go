@@ -280,7 +280,7 @@ func (c *Collection) indexes(ctx context.Context, progress bool) ([]IndexInfo, e
 // an ErrDuplicate, which names the value and two documents that have it. If a document does not fit the
 // index's Kind, the error is an ErrWriteRejected, which names the document and the reason.
 func (c *Collection) AwaitIndex(ctx context.Context, name string) error {
-	const first, most = 20 * time.Millisecond, time.Second
+	const first, most = 2 * time.Millisecond, time.Second
 	for pause := first; ; pause = min(pause*5/4, most) { // so little of a short build is slept through
 		all, err := c.Indexes(ctx)
 		if err != nil {

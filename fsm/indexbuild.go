@@ -120,6 +120,9 @@ const (
 	buildBytes     = 1 << 20
 )
 
+// Building reports whether an index is not built yet.
+func (m *Machine) Building() bool { return m.view.Load().building.Len() > 0 }
+
 // NextBuild is the next step of building an index, nil if all are built. It is proposed once CheckBuild passes.
 func (m *Machine) NextBuild() *BuildIndex {
 	v := m.view.Load()

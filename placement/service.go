@@ -59,6 +59,9 @@ type Options struct {
 	// Now reads that clock, so that the leader can keep changes from being dated in the future. Nil: it does not.
 	Now func() hlc.Timestamp
 
+	// WatchLeader has a member poll the leader too, for a Log whose followers learn of commits late.
+	WatchLeader bool
+
 	// RoundTrip extends AttemptTimeout between distant nodes.
 	RoundTrip RoundTrip
 
@@ -152,6 +155,9 @@ func (s *Service) StartMember(log Log, machine *Machine) {
 	s.ended = make(chan struct{})
 	s.bg.Add(1)
 	go s.memberLoop(machine, s.ended)
+	if ended := s.ended; s.opts.WatchLeader {
+		s.bg.Go(func() { s.watchLeader(log, ended) })
+	}
 	s.followLocked()
 }
 
@@ -394,6 +400,33 @@ func (s *Service) memberLoop(m *Machine, ended <-chan struct{}) {
 			return
 		case <-s.ctx.Done():
 			return
+		}
+	}
+}
+
+// watchLeader polls the leader for changes. Raft tells a follower of a commit only with the next entry, or after
+// a timeout, and every step of a catalog change would wait for that.
+func (s *Service) watchLeader(log Log, ended <-chan struct{}) {
+	look := time.NewTicker(lookAgain)
+	defer look.Stop()
+	for s.ctx.Err() == nil {
+		changed := s.Changed()
+		select {
+		case <-ended:
+			return
+		default:
+		}
+		if leader, _, known := log.Leader(); known && leader != "" && leader != s.opts.Self {
+			before := s.View()
+			answered, news := s.poll(leader)
+			if answered && (!news || s.View() != before) {
+				continue
+			}
+		}
+		select {
+		case <-changed:
+		case <-look.C:
+		case <-s.ctx.Done():
 		}
 	}
 }

@@ -99,7 +99,9 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	}
 	var results [][]fsm.Result
 	if failed == nil {
+		durable := time.Now()
 		results, failed = a.g.machine.Apply(a.entries)
+		a.g.applyTime.Add(int64(time.Since(durable)))
 	}
 	clear(a.entries)
 	if failed == nil && len(results) != len(logs) {
@@ -125,8 +127,17 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	a.g.host.cfg.Clock.Observe(a.g.machine.Latest())
 	a.g.ran.learn(a.g.machine)
 	a.g.applied.advance(logs[len(logs)-1].Index)
+	if a.g.machine.Building() {
+		select {
+		case a.g.unbuilt <- struct{}{}:
+		default:
+		}
+	}
 	return answers
 }
+
+// ApplyTime returns how long the replica has applied entries since its start.
+func (g *Group) ApplyTime() time.Duration { return time.Duration(g.applyTime.Load()) }
 
 // ApplyingFor returns how long the replica has been applying its current batch of entries, or 0.
 func (g *Group) ApplyingFor() time.Duration {

@@ -71,6 +71,10 @@ type Config struct {
 	// of another leader of a group. It must not block. May be nil.
 	OnLeader func(group placement.GroupID, leader placement.NodeID, term uint64)
 
+	// OnIndexBuilt is called when a group that this node leads has finished building an index. It must not
+	// block. May be nil.
+	OnIndexBuilt func()
+
 	// BuildRest returns an additional pause after a step of an index build. May be nil.
 	BuildRest func(step time.Duration) time.Duration
 

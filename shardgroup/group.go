@@ -40,13 +40,15 @@ type Group struct {
 
 	record    chan struct{}                    // of capacity 1; full while the group's record is written, which waits for the disk
 	applying  atomic.Pointer[time.Time]        // when Apply began its batch; nil: it is idle
+	applyTime atomic.Int64                     // in nanoseconds
+	unbuilt   chan struct{}                    // of capacity 1; wakes the leader's build of indexes
 	building  atomic.Bool                      // phaseBuilding: no votes are given
 	preferred atomic.Pointer[placement.NodeID] // who should lead; never nil
 }
 
 // openGroup brings the group's stores in order and starts raft.
 func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
-	g := &Group{spec: spec, record: make(chan struct{}, 1)}
+	g := &Group{spec: spec, record: make(chan struct{}, 1), unbuilt: make(chan struct{}, 1)}
 	g.preferred.Store(&spec.Preferred)
 	g.building.Store(spec.phase == phaseBuilding)
 	if err := g.init(h, spec); err != nil {

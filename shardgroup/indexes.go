@@ -21,13 +21,16 @@ func (k *maintenance) build(ctx context.Context) {
 	pulse := k.g.newPulse(buildIdle)
 	defer pulse.stop()
 	rest := pulse.timer
+	unbuilt := k.g.unbuilt // nil after a failed step, whose own entry must not start the next attempt
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-rest.C:
 		case <-pulse.news:
+		case <-unbuilt:
 		}
+		unbuilt = k.g.unbuilt
 		step := k.g.machine.NextBuild()
 		if step == nil || k.g.shortOfDisk() != nil {
 			if next := k.learn(); next != buildIdle {
@@ -39,7 +42,7 @@ func (k *maintenance) build(ctx context.Context) {
 		}
 		next := time.Duration(0)
 		if !k.buildStep(ctx, step) {
-			next = buildIdle
+			next, unbuilt = buildIdle, nil
 		}
 		rest.Reset(next)
 	}
@@ -62,7 +65,11 @@ func (k *maintenance) buildStep(ctx context.Context, step *fsm.BuildIndex) bool 
 	if passed && !k.own(ctx, fsm.Command{BuildIndex: step}) {
 		return false
 	}
-	if !h.cfg.Unpaced && h.elastic.others(time.Now()) {
+	next := k.g.machine.NextBuild()
+	if h.cfg.OnIndexBuilt != nil && (next == nil || next.Index != step.Index) {
+		h.cfg.OnIndexBuilt()
+	}
+	if next != nil && !h.cfg.Unpaced && h.elastic.others(time.Now()) {
 		rest := time.Since(begin)
 		if h.cfg.BuildRest != nil {
 			rest += h.cfg.BuildRest(rest)

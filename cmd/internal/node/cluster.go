@@ -306,6 +306,9 @@ func (l local) Propose(ctx context.Context, id placement.GroupID, c fsm.Command)
 	if !ok {
 		return fsm.Result{}, errNoReplica
 	}
+	if c.SetIndexes != nil {
+		defer l.n.engine.Jobs.Wake() // the build of a unique index waits for it
+	}
 	return g.Propose(ctx, c)
 }
 

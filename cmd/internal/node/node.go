@@ -269,6 +269,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		OnHalt: func(h *shardgroup.HaltError) {
 			n.log.Error("a replica has stopped and is no longer serving", "error", h)
 		},
+		OnIndexBuilt:  func() { n.kick(); n.engine.Jobs.Wake() },
 		OnLeader:      func(placement.GroupID, placement.NodeID, uint64) { n.kick(); n.engine.Jobs.Wake() },
 		BuildRest:     func(step time.Duration) time.Duration { return throttle.Rest(step, 0) },
 		Timing:        shardgroup.Timing{Heartbeat: n.cfg.ElectionTimeout},
@@ -298,7 +299,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	n.recovery = recovery
 	n.places = placement.NewService(placement.Options{
 		Self: n.self, Peers: n.peers, Heard: n.peers.Heard, RoundTrip: n.links.roundTrip, Logger: log.Named("placement"),
-		FS: keys.FS(n.cfg.FS), Path: filepath.Join(n.cfg.DataDir, fileTopology), Cluster: n.clusterID(),
+		FS: keys.FS(n.cfg.FS), Path: filepath.Join(n.cfg.DataDir, fileTopology), Cluster: n.clusterID(), WatchLeader: true,
 		Observe: func(time uint64) { n.clock.Observe(hlc.Timestamp(time)) }, Now: n.clock.Now,
 	})
 	n.cfg.TLS.places = n.places

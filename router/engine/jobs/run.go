@@ -28,10 +28,12 @@ type Run struct {
 	info        api.JobInfo
 	started     time.Time
 	done, total atomic.Uint64
+	changed     chan struct{} // of capacity 1; the catalog has changed, or the runner was woken
 
 	// Owned by the task's goroutine.
 	wait      time.Duration // before the next step, if the current one has set it
 	waitState string
+	awaits    bool // the wait ends at the next change
 	yielded   time.Time
 
 	// Also owned by the task's goroutine; see repeats.
@@ -49,6 +51,7 @@ type Run struct {
 
 func (r *Runner) addLocked(key runKey, info api.JobInfo) *Run {
 	run := &Run{Group: key.group, runner: r, key: key, info: info, started: time.Now(), yielded: time.Now(), state: api.JobRunning}
+	run.changed = make(chan struct{}, 1)
 	run.failing = map[string]*failure{}
 	r.runs[key] = run
 	return run
@@ -109,7 +112,27 @@ func (r *Run) Progress(done, total uint64) {
 }
 
 // Wait delays the next step, and sets the state that is listed meanwhile.
-func (r *Run) Wait(state string, d time.Duration) { r.waitState, r.wait = state, d }
+func (r *Run) Wait(state string, d time.Duration) { r.waitState, r.wait, r.awaits = state, d, false }
+
+// AwaitChange is Wait, but ends when the catalog changes or the runner is woken.
+func (r *Run) AwaitChange(state string, most time.Duration) {
+	r.waitState, r.wait, r.awaits = state, most, true
+}
+
+// pause waits before the next step, and reports whether the task goes on.
+func (r *Run) pause(ctx context.Context, d time.Duration) bool {
+	if r.wait == 0 || !r.awaits {
+		return router.Pause(ctx, d)
+	}
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-r.changed:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
 
 // Yield throttles a job that batches its work itself.
 func (r *Run) Yield(ctx context.Context) {

@@ -162,6 +162,7 @@ func (r *Runner) reconcile(start func(*Run)) (queued bool) {
 					start(run)
 				case run.spec.ID == spec.ID && run.spec.Revision == spec.Revision:
 					run.job = job
+					router.TrySend(run.changed)
 				default:
 					queued = true
 				}
@@ -228,7 +229,7 @@ func (r *Runner) execute(ctx context.Context, run *Run) {
 		} else {
 			run.setState(state, err)
 		}
-		if !router.Pause(ctx, wait) {
+		if !run.pause(ctx, wait) {
 			break
 		}
 	}

@@ -225,15 +225,22 @@ func runDropDatabase(ctx context.Context, c *call, r *reply) error {
 	return nil
 }
 
+// dropsAtOnce is how many collections are dropped together. Their log entries share syncs.
+const dropsAtOnce = 32
+
 // dropCollections drops a referenced collection after those that reference it.
 func (c *call) dropCollections(ctx context.Context, list []api.CollectionInfo) error {
 	var referenced []api.CollectionInfo
 	var rejection error
-	for _, info := range list {
-		if err := c.drop(ctx, api.AlterDrop, info.Name); hasCode(err, api.CodeReferenceViolation) {
-			referenced, rejection = append(referenced, info), err
-		} else if err != nil {
-			return err
+	for part := range slices.Chunk(list, dropsAtOnce) {
+		errs := make([]error, len(part))
+		c.s.o.Engine.Parallel(len(part), func(i int) { errs[i] = c.drop(ctx, api.AlterDrop, part[i].Name) })
+		for i, err := range errs {
+			if hasCode(err, api.CodeReferenceViolation) {
+				referenced, rejection = append(referenced, part[i]), err
+			} else if err != nil {
+				return err
+			}
 		}
 	}
 	if len(referenced) == len(list) { // none is left, or they form a cycle, or another database references them

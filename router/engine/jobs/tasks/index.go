@@ -38,7 +38,7 @@ import (
 // to be their own.
 
 const (
-	// buildPoll is how often a build checks on what it waits for.
+	// buildPoll is how often a build reports its progress, and checks on what no change of the catalog announces.
 	buildPoll = 100 * time.Millisecond
 	// buildSaveEvery is long enough that most builds store no checkpoint.
 	buildSaveEvery = 10 * time.Second
@@ -85,7 +85,7 @@ func (j indexJob) Step(ctx context.Context, run *jobs.Run, checkpoint []byte) (n
 	local, err := g.IndexProgress(j.c.ID, j.x.ID)
 	switch {
 	case fsm.ErrNoIndex(err):
-		run.Wait(api.JobWaiting, buildPoll)
+		run.AwaitChange(api.JobWaiting, buildPoll)
 	case err != nil:
 		return nil, false, err
 	case !slices.Contains(j.x.Building, run.Group):
@@ -96,7 +96,7 @@ func (j indexJob) Step(ctx context.Context, run *jobs.Run, checkpoint []byte) (n
 		run.Wait(api.JobRunning, buildPoll)
 	case !local.Built || len(j.x.Unheard) > 0 || local.Epoch < j.x.Epoch: // until all writes maintain the entries
 		run.Progress(local.Done/2, local.Documents) // each phase counts half
-		run.Wait(api.JobRunning, buildPoll)
+		run.AwaitChange(api.JobRunning, buildPoll)
 	default:
 		b := &uniqueBuild{r: j.r, g: g, group: run.Group, c: j.c, x: j.x}
 		return b.step(ctx, run, checkpoint, local.Documents)
