@@ -473,6 +473,7 @@ func (a *applier) raiseHistory(horizons []HistoryHorizon, clamp bool) (err error
 // removeAll removes a collection's rows, its horizon and its leases: in every
 // partition, or only where there are some.
 func (a *applier) removeAll(c placement.CollectionID, everywhere bool) error {
+	a.m.ids.drop(c)
 	if a.view.horizons.Has(c) || everywhere {
 		a.fork().horizons.Delete(c)
 		a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindHorizon, uint32(c))
@@ -592,6 +593,7 @@ func (a *applier) commit() error {
 	// Before any lock is let go: see Machine.Unchanged.
 	a.m.written.add(a.meta.applied, &a.written)
 	a.m.gaps.split(&a.written)
+	a.m.ids.note(a.docs)
 	a.m.noteResident(&a.written, a.view, a.meta.clock)
 	if a.moved || a.rebound {
 		a.m.written.reset(a.meta.applied, a.view.latestVersion(a.meta.clock))
@@ -601,6 +603,9 @@ func (a *applier) commit() error {
 		a.m.gaps.reset()
 		a.m.resetResident(a.meta.clock)
 		a.m.newest.Reset()
+		if !mutant.On(mutant.IDsOutliveMove) {
+			a.m.ids.reset()
+		}
 	}
 	if a.erased {
 		a.m.forgetDerived(a.meta.clock)

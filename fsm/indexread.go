@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"errors"
 	"slices"
 	"strings"
@@ -105,6 +106,40 @@ func (s *snapshot) Entries(in int, x *plan.Index, keys index.Range, reverse bool
 		s.remember(id, keys.From, all)
 	}
 	return err
+}
+
+// stepsBeforeSeek is how many unwanted entries SkipEntries passes before it seeks.
+const stepsBeforeSeek = 3
+
+func (s *snapshot) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (skip int, more bool)) (err error) {
+	c, places, err := s.cursor(in, placement.IndexID(x.Number), &keys, false)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	var unwanted, target []byte
+	for passed := 0; ; {
+		if more, err := c.Next(); !more {
+			return err
+		}
+		s.pace()
+		if len(unwanted) > 0 && bytes.HasPrefix(c.Entry.Key, unwanted) {
+			passed++
+			if passed == stepsBeforeSeek && bytes.Count(unwanted, []byte{0xff}) < len(unwanted) {
+				target = mvcc.AppendEnd(target[:0], unwanted)
+				c.Skip(target)
+			}
+			continue
+		}
+		if !s.sees(in, places, &c.Entry) {
+			continue
+		}
+		skip, more := fn(c.Entry)
+		if !more {
+			return nil
+		}
+		unwanted, passed = append(unwanted[:0], c.Entry.Key[:skip]...), 0
+	}
 }
 
 // cursor stands before the group's entries between two keys. places are the partitions of a range.

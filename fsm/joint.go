@@ -76,6 +76,9 @@ func (j *Joint) Indexes(in int) (indexes []plan.Index, docs uint64, err error) {
 	return indexes, docs, nil
 }
 
+// Level is the first group's.
+func (j *Joint) Level() placement.Level { return j.each[0].Level() }
+
 // Plans are the first group's.
 func (j *Joint) Plans() *plan.Cache { return j.each[0].Plans() }
 
@@ -109,6 +112,35 @@ func (j *Joint) Entries(in int, x *plan.Index, keys index.Range, reverse bool, f
 		g.searched(in, span, seenIndex{id, g.planned.find(id).traits})
 	}
 	return err
+}
+
+// SkipEntries is Snapshot's, for one group after the other.
+func (j *Joint) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (skip int, more bool)) error {
+	more := true
+	for _, g := range j.each {
+		own := *x
+		own.Traits = g.planned.find(placement.IndexID(x.Number)).traits
+		err := g.SkipEntries(in, &own, keys, func(e IndexEntry) (skip int, _ bool) {
+			skip, more = fn(e)
+			return skip, more
+		})
+		if err != nil || !more {
+			return err
+		}
+	}
+	return nil
+}
+
+// Count is Glance's, for all groups.
+func (j *Joint) Count(in int) (docs, bytes uint64, err error) {
+	for _, g := range j.each {
+		n, size, err := g.Count(in)
+		if err != nil {
+			return 0, 0, err
+		}
+		docs, bytes = docs+n, bytes+size
+	}
+	return docs, bytes, nil
 }
 
 func (j *Joint) oneAfterOther(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (more bool)) error {

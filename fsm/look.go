@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/field"
@@ -31,8 +32,21 @@ type Seen struct {
 }
 
 // keySpan is the keys of rows from start up to, and without, end. They have neither the group
-// nor a time.
+// nor a time. From cluster level 5 on, a span of documents in anyPartition stands for one in each partition.
 type keySpan struct{ start, end string }
+
+const anyPartition = placement.PartitionID(math.MaxUint32)
+
+// inAnyPartition is how the keys of such a span begin.
+var inAnyPartition = string(mvcc.AppendNumbered(nil, 0, mvcc.KindDocument, uint32(anyPartition))[groupBytes:])
+
+func (p keySpan) has(key string) bool {
+	n := len(inAnyPartition)
+	if strings.HasPrefix(p.start, inAnyPartition) && len(p.end) >= n && len(key) >= n && key[0] == p.start[0] {
+		return key[n:] >= p.start[n:] && key[n:] < p.end[n:]
+	}
+	return key >= p.start && key < p.end
+}
 
 // seenIndex is an index that was searched, and the traits of its documents then: a plan looks
 // only where such documents can have keys.
@@ -42,7 +56,7 @@ type seenIndex struct {
 }
 
 func (s *Seen) has(key string) bool {
-	return slices.ContainsFunc(s.spans, func(p keySpan) bool { return key >= p.start && key < p.end })
+	return slices.ContainsFunc(s.spans, func(p keySpan) bool { return p.has(key) })
 }
 
 func (s *Seen) addSpan(start, end []byte) {
@@ -125,8 +139,21 @@ func (g *Glance) History(ReadKey, uint64, int, bool) ([]api.Document, bool, erro
 	return nil, false, ErrGlance
 }
 
-// Count is refused.
-func (g *Glance) Count(int) (docs, bytes uint64, err error) { return 0, 0, ErrGlance }
+// Count is Snapshot's for a whole collection without a timestamp, which reads counters. It depends on
+// every document.
+func (g *Glance) Count(in int) (docs, bytes uint64, err error) {
+	if g.visit == nil || !g.glance || g.of.Ranges[in].Prefix != "" {
+		return 0, 0, ErrGlance
+	}
+	err = g.scanned(in, new(string), new(string), func(func() bool) (err error) {
+		docs, bytes, err = g.snapshot.Count(in)
+		return err
+	})
+	if mutant.On(mutant.CountersUnvalidated) {
+		g.seen.spans = nil
+	}
+	return docs, bytes, err
+}
 
 // Iterate is Snapshot's.
 func (g *Glance) Iterate(in int, after string, reverse bool, fn func(d api.Document) (more bool)) error {
@@ -136,19 +163,30 @@ func (g *Glance) Iterate(in int, after string, reverse bool, fn func(d api.Docum
 		from, to = to, from
 	}
 	return g.scanned(in, from, to, func(admit func() bool) error {
-		return g.snapshot.Iterate(in, after, reverse, func(d api.Document) bool {
+		visit := func(d api.Document) bool {
 			if !admit() || !fn(d) {
 				last = d.ID
 			}
 			return last == ""
-		})
+		}
+		if g.usesCachedIDs(in) {
+			return g.iterateCached(in, after, reverse, func(_ placement.PartitionID, d *api.Document) bool { return visit(*d) })
+		}
+		return g.snapshot.Iterate(in, after, reverse, visit)
 	})
 }
 
-// ByPartition is Snapshot's.
+// ByPartition is Snapshot's, but may mix the partitions: an optimistic read is not resumed.
 func (g *Glance) ByPartition(in int, after, inside string, fn func(placement.PartitionID, *api.Document) bool) error {
 	return g.scanned(in, &after, new(string), func(admit func() bool) error {
-		return g.snapshot.ByPartition(in, after, inside, func(p placement.PartitionID, d *api.Document) bool { return admit() && fn(p, d) })
+		visit := func(p placement.PartitionID, d *api.Document) bool { return admit() && fn(p, d) }
+		if !g.usesCachedIDs(in) || after != "" || inside != "" {
+			return g.snapshot.ByPartition(in, after, inside, visit)
+		}
+		if docs, _, _ := g.snapshot.Count(in); docs > maxScanned {
+			return ErrGlance
+		}
+		return g.iterateCached(in, "", false, visit)
 	})
 }
 
@@ -157,7 +195,11 @@ func (g *Glance) ByPartition(in int, after, inside string, fn func(placement.Par
 func (g *Glance) scanned(in int, from, to *string, scan func(admit func() bool) error) error {
 	r := &g.of.Ranges[in]
 	several, left := len(r.Partitions) > 1, maxScanned
-	if len(r.Partitions) == 0 || several && !g.glance || len(g.seen.spans)+len(r.Partitions) > maxSeen {
+	partitions := r.Partitions
+	if several && g.m.Level() >= placement.Level5 && !mutant.On(mutant.ScanPartlyValidated) {
+		partitions = []placement.PartitionID{anyPartition}
+	}
+	if len(partitions) == 0 || several && !g.glance || len(g.seen.spans)+len(partitions) > maxSeen {
 		return ErrGlance
 	}
 	err := scan(func() bool { left--; return !several || left >= 0 })
@@ -165,7 +207,7 @@ func (g *Glance) scanned(in int, from, to *string, scan func(admit func() bool) 
 		return ErrGlance
 	}
 	g.seen.Collection = r.Collection
-	for i, p := range r.Partitions {
+	for i, p := range partitions {
 		if i == 0 || !mutant.On(mutant.ScanPartlyValidated) {
 			g.seen.addSpan(rangeSpan(g.m.group, p, &txn.Range{Collection: r.Collection, Prefix: r.Prefix, From: *from, To: *to}))
 		}
@@ -192,6 +234,16 @@ func (g *Glance) Entries(in int, x *plan.Index, keys index.Range, reverse bool, 
 	id := placement.IndexID(x.Number)
 	g.searched(in, indexSpan(id, passed.From, passed.To), seenIndex{id, x.Traits})
 	return err
+}
+
+// SkipEntries is Snapshot's. The read depends on all of the keys.
+func (g *Glance) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (skip int, more bool)) error {
+	if len(g.seen.spans) >= maxSeen {
+		return ErrGlance
+	}
+	id := placement.IndexID(x.Number)
+	g.searched(in, indexSpan(id, keys.From, keys.To), seenIndex{id, x.Traits})
+	return g.snapshot.SkipEntries(in, x, keys, fn)
 }
 
 // upTo are the keys that a search has passed which has ended at a key.

@@ -100,6 +100,7 @@ type Machine struct {
 	// and before locks is changed.
 	written writtenRows
 	gaps    gapSet
+	ids     idCache
 
 	// changed wakes who waits for changes: told after the rows are readable.
 	changed changed
@@ -150,6 +151,8 @@ func Open(o Options) (*Machine, error) {
 	}
 	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
 	m := &Machine{group: o.Group, engine: o.Engine, log: o.Logger.Named("fsm").With("group", o.Group.String()), onMark: o.OnMark, locate: o.Locate, tailEntries: uint64(o.TailEntries), newest: o.Engine.Newest()}
+	m.ids.memory = o.Engine.IDMemory()
+	m.ids.of = map[placement.CollectionID]*cachedIDs{}
 	if err := m.load(); err != nil {
 		return nil, fmt.Errorf("opening the state of %s: %w", o.Group, err)
 	}
@@ -172,6 +175,7 @@ func (m *Machine) load() error {
 	m.takeTail(&mem.tail, &mem.meta)
 	m.written.reset(mem.meta.applied, mem.view.latestVersion(mem.meta.clock)) // before newest: see mvcc.Newest.Fill
 	m.gaps.reset()
+	m.ids.reset()
 	m.resetResident(mem.meta.clock)
 	if !mutant.On(mutant.NewestOutlives) {
 		m.newest.Reset()
@@ -356,6 +360,7 @@ func (m *Machine) Stats() Stats {
 // Leave has the machine own no partition any more. Its rows are about to be removed, and somebody may
 // still read it: that they are gone must not look like documents that never were.
 func (m *Machine) Leave() {
+	m.ids.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.view.Load().clone()

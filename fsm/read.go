@@ -160,12 +160,17 @@ type Snapshot interface {
 	// index between two keys, in order of these keys or in reverse, until it answers
 	// false. A document with several keys comes several times.
 	Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(IndexEntry) (more bool)) error
+	// SkipEntries is a forward Entries. fn returns the length of a prefix of the entry's key, and does not get the
+	// other entries with that prefix; 0: it gets the next one.
+	SkipEntries(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (skip int, more bool)) error
 	// Resident reads the entries of one key in no order, from memory if it can (resident.go).
 	Resident(in int, x *plan.Index, read *ResidentRead) error
 	// Clock is at or above the timestamp of everything that the group had
 	// acknowledged when the snapshot was asked for. What is written after the call
 	// has a later one.
 	Clock() hlc.Timestamp
+	// Level is the cluster level that is in force in the group.
+	Level() placement.Level
 	// Cost is what was read so far.
 	Cost() Cost
 	// Close lets the engine delete old files. It may be called again.
@@ -291,6 +296,8 @@ func (s *snapshot) Close() {
 }
 
 func (s *snapshot) Clock() hlc.Timestamp { return s.m.Clock() }
+
+func (s *snapshot) Level() placement.Level { return s.m.Level() }
 
 func (s *snapshot) Cost() Cost {
 	rows := s.recent
@@ -581,6 +588,7 @@ func (s *snapshot) Iterate(in int, after string, reverse bool, fn func(d api.Doc
 		return err
 	}
 	scan.After, scan.Reverse = after, reverse
+	s.skipEmpty(scan)
 	return s.reader.Documents(scan, func(id string, row mvcc.Row) bool {
 		s.pace()
 		return fn(s.give(id, &row))
@@ -599,7 +607,18 @@ func (s *snapshot) ByPartition(in int, after, inside string, fn func(p placement
 			return c.each(*scan, inside, fn)
 		}
 	}
+	if inside == "" { // it belongs to the first partition
+		s.skipEmpty(scan)
+	}
 	return s.byPartition(scan, inside, fn)
+}
+
+// skipEmpty removes the partitions without rows from a scan, to save a seek in each. The counts are published
+// after the rows, so it needs a timestamp or a validation.
+func (s *snapshot) skipEmpty(scan *mvcc.Scan) {
+	if s.at != 0 || s.glance {
+		scan.Partitions = s.m.occupied(s.before, scan.Collection, scan.Partitions)
+	}
 }
 
 // byPartition is ByPartition from the engine.

@@ -148,30 +148,38 @@ const (
 
 // What reads in two looks rest on.
 const (
-	LookNotedLate       Name = "look-noted-late"       // a first look notes the applied index when it has read
-	LookStagedUnread    Name = "look-staged-unread"    // what a coordinator partition has prepared does not count
-	LookRangesUnseen    Name = "look-ranges-unseen"    // only documents that were found count, not where others would have been
-	ScanPartlyValidated Name = "scan-partly-validated" // an optimistic scan is validated in its first partition only
-	LookEntriesUnlisted Name = "look-entries-unlisted" // index entries that were written do not count
-	LookTraitsUnread    Name = "look-traits-unread"    // a search for plain values passes over the first array that comes since
-	GapStale            Name = "gap-stale"             // an index scan skips deleted entries without checking for new ones among them
-	GapAddedLate        Name = "gap-added-late"        // a reader adds a gap without the rows that were written into it since the reader was opened
-	SearchListEndless   Name = "search-list-endless"   // a search is validated by the list of written rows, however far back that reaches
-	LookListEndless     Name = "look-list-endless"     // a list that begins later passes for complete
-	KeyRemembered       Name = "key-remembered"        // what is remembered of an index's key stays when documents get or lose it
-	JointTraitsOfFirst  Name = "joint-traits-of-first" // a look at several groups plans by the traits of the first
-	JointUnmerged       Name = "joint-unmerged"        // a look at several groups gives index entries group by group
-	ColumnsForwardOnly  Name = "columns-forward-only"  // a read takes a later column as it is
-	ColumnsChangesCut   Name = "columns-changes-cut"   // of many changes only the first are brought into columns
-	JobReadsAnew        Name = "job-reads-anew"        // the next attempt of a job reads at another timestamp
-	JobUnguarded        Name = "job-unguarded"         // an attempt of a job writes although another one has gone on
-	VisitUnfenced       Name = "visit-unfenced"        // a batch of a submitted job commits without validating its checkpoint
-	ResidentStale       Name = "resident-stale"        // the codes in memory do not learn which entries were written
-	ResidentTimeless    Name = "resident-timeless"     // the codes in memory serve a read from before they were built
-	BranchReadsLatest   Name = "branch-reads-latest"   // a branch copies current versions, not those of its timestamp
-	ColumnOfPart        Name = "column-of-part"        // a read that ends inside a partition leaves a column
-	ColumnOfSome        Name = "column-of-some"        // a sparse or partial index makes columns
-	LookFailedOnly      Name = "look-failed-only"      // only the groups where something has changed are asked again
+	LookNotedLate        Name = "look-noted-late"        // a first look notes the applied index when it has read
+	LookStagedUnread     Name = "look-staged-unread"     // what a coordinator partition has prepared does not count
+	LookRangesUnseen     Name = "look-ranges-unseen"     // only documents that were found count, not where others would have been
+	ScanPartlyValidated  Name = "scan-partly-validated"  // an optimistic scan is validated in its first partition only
+	CountersUnvalidated  Name = "counters-unvalidated"   // an optimistic count is not validated
+	IDsStale             Name = "ids-stale"              // Apply does not add new documents to the cached IDs
+	IDsAddedLate         Name = "ids-added-late"         // a reader caches IDs without those that were inserted while it read
+	IDsOutliveMove       Name = "ids-outlive-move"       // cached IDs lack the documents of a partition that has arrived
+	LeftPartitionSkipped Name = "left-partition-skipped" // a scan takes a partition that has just left for an empty one
+	DistinctSkipsNull    Name = "distinct-skips-null"    // after a document without the field, distinct skips those with null
+	VoteOfLaterTerm      Name = "vote-of-later-term"     // a follower's vote counts although it knows a later term
+	VoteOfMinority       Name = "vote-of-minority"       // a follower's vote counts although it makes no majority with the leader's
+	LookEntriesUnlisted  Name = "look-entries-unlisted"  // index entries that were written do not count
+	LookTraitsUnread     Name = "look-traits-unread"     // a search for plain values passes over the first array that comes since
+	GapStale             Name = "gap-stale"              // an index scan skips deleted entries without checking for new ones among them
+	GapAddedLate         Name = "gap-added-late"         // a reader adds a gap without the rows that were written into it since the reader was opened
+	SearchListEndless    Name = "search-list-endless"    // a search is validated by the list of written rows, however far back that reaches
+	LookListEndless      Name = "look-list-endless"      // a list that begins later passes for complete
+	KeyRemembered        Name = "key-remembered"         // what is remembered of an index's key stays when documents get or lose it
+	JointTraitsOfFirst   Name = "joint-traits-of-first"  // a look at several groups plans by the traits of the first
+	JointUnmerged        Name = "joint-unmerged"         // a look at several groups gives index entries group by group
+	ColumnsForwardOnly   Name = "columns-forward-only"   // a read takes a later column as it is
+	ColumnsChangesCut    Name = "columns-changes-cut"    // of many changes only the first are brought into columns
+	JobReadsAnew         Name = "job-reads-anew"         // the next attempt of a job reads at another timestamp
+	JobUnguarded         Name = "job-unguarded"          // an attempt of a job writes although another one has gone on
+	VisitUnfenced        Name = "visit-unfenced"         // a batch of a submitted job commits without validating its checkpoint
+	ResidentStale        Name = "resident-stale"         // the codes in memory do not learn which entries were written
+	ResidentTimeless     Name = "resident-timeless"      // the codes in memory serve a read from before they were built
+	BranchReadsLatest    Name = "branch-reads-latest"    // a branch copies current versions, not those of its timestamp
+	ColumnOfPart         Name = "column-of-part"         // a read that ends inside a partition leaves a column
+	ColumnOfSome         Name = "column-of-some"         // a sparse or partial index makes columns
+	LookFailedOnly       Name = "look-failed-only"       // only the groups where something has changed are asked again
 )
 
 // Migrations.

@@ -129,6 +129,7 @@ type Engine struct {
 	newest   *newestMemory
 	columns  *ColumnMemory
 	resident *ResidentMemory
+	ids      *ResidentMemory
 
 	// freed is what was removed in ranges since the last flush for it.
 	freed atomic.Uint64
@@ -150,6 +151,7 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	}
 	e.newest = newNewestMemory(e.opts.NewestBytes)
 	e.columns = &ColumnMemory{most: e.opts.NewestBytes / 4, all: map[ColumnKey]*keptColumn{}}
+	e.ids = &ResidentMemory{most: e.opts.NewestBytes / 4, all: map[*Residence]func(){}}
 	e.resident = &ResidentMemory{most: 2 * e.opts.NewestBytes, all: map[*Residence]func(){}}
 	e.po = e.pebbleOptions()
 	values, err := e.valueFiles()
@@ -404,6 +406,7 @@ type EngineMetrics struct {
 	NewestMisses   uint64 // that asked the engine while their group's were kept
 	Columns        ColumnStats
 	ResidentBytes  int64
+	IDBytes        int64
 	Rows           uint64 // set and deleted by batches since the engine was opened
 	Flushes        int64
 	FlushedBytes   uint64 // written by flushes
@@ -434,6 +437,7 @@ func (e *Engine) Metrics() (EngineMetrics, error) {
 		NewestMisses:   e.newest.misses.Load(),
 		Columns:        e.columns.Stats(),
 		ResidentBytes:  e.resident.Bytes(),
+		IDBytes:        e.ids.Bytes(),
 		Rows:           e.rows.Load(),
 		Flushes:        m.Flush.Count,
 		FlushedBytes:   m.Levels[0].TableBytesFlushed + m.Levels[0].BlobBytesFlushed,

@@ -98,6 +98,12 @@ func (c *EntryCursor) Next() (bool, error) {
 	return more, err
 }
 
+// Skip has a forward walk continue at a key, which must be beyond Entry's.
+func (c *EntryCursor) Skip(to []byte) {
+	c.lower = append(c.lower[:headerBytes+4], to...)
+	c.entry = c.entry[:0]
+}
+
 func (c *EntryCursor) next() (bool, error) {
 	for c.step() {
 		c.r.Keys++

@@ -7,7 +7,12 @@ import (
 )
 
 // readAheadBytes bounds the documents that a scan has read ahead, in all its partitions together.
-const readAheadBytes = 1 << 20
+// With many partitions it grows to partitionReadAhead for each, up to four times as much, so that a seek
+// still yields several documents.
+const (
+	readAheadBytes     = 1 << 20
+	partitionReadAhead = 16 << 10
+)
 
 // queue is the next documents of one partition. All queues of a scan share an iterator, so filling
 // one costs a seek. Each fill reads as many documents as all before it: a long scan seeks rarely, and
@@ -71,7 +76,8 @@ func (r *Reader) Documents(s *Scan, fn func(id string, row Row) (more bool)) (er
 		}
 		return strings.Compare(a.docs[a.head].id, b.docs[b.head].id)
 	}
-	all, share := make([]queue, len(s.Partitions)), readAheadBytes/max(1, len(s.Partitions))
+	budget := min(max(readAheadBytes, partitionReadAhead*len(s.Partitions)), 4*readAheadBytes)
+	all, share := make([]queue, len(s.Partitions)), budget/max(1, len(s.Partitions))
 	queues := make([]*queue, 0, len(all)) // by their next ID
 	for i, p := range s.Partitions {
 		q := &all[i]

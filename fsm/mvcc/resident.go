@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// ResidentMemory is the budget of the index entries that groups keep in memory for searches. When it is
-// full, it evicts what no search has used for a minute. It is safe for concurrent use.
+// ResidentMemory is a budget of what groups keep in memory for reads: index entries, or IDs. When it is
+// full, it evicts what no read has used for a minute. It is safe for concurrent use.
 type ResidentMemory struct {
 	most int64
 

@@ -110,6 +110,22 @@ func isID(path string) bool {
 // Named says that documents need their IDs, besides what Body tells.
 func (c *Cover) Named() bool { return c.named }
 
+// Deciding is the length of the prefix of an entry's key from which Body makes the document. It is 0 if
+// the document comes from what the entry stores, or if the result may have its ID.
+func (c *Cover) Deciding(key []byte) (n int) {
+	if c.stored || c.showID {
+		return 0
+	}
+	last := -1
+	for _, f := range c.fields {
+		last = max(last, f.field)
+	}
+	for _, f := range c.index.Spec().Fields[:last+1] {
+		n += doc.OrderedKeyLen(key[n:], flipOf(f.Descending))
+	}
+	return n
+}
+
 // Serves reports whether Body can stand for the document with this ID. An ID does not tell how its value
 // is written, as 1 or 1.0, unless it is a string or an ObjectId.
 func (c *Cover) Serves(id string) bool {

@@ -71,6 +71,9 @@ func (a *Accumulator) add(m Match) {
 	if a.Matches == nil {
 		a.Matches = make([]Match, 0, min(a.First, fewDocuments))
 	}
+	if n := len(a.Matches); n == cap(a.Matches) { // append would add only a quarter to a long list
+		a.Matches = slices.Grow(a.Matches, n)
+	}
 	a.Size, a.Matches = a.Size+m.Size(), append(a.Matches, m)
 	if a.isHeap {
 		heap.Fix((*maxHeap)(&a.Matches), len(a.Matches)-1)
@@ -130,6 +133,7 @@ func (a *Accumulator) Merge(from *Accumulator) error {
 		a.Size = a.Groups.Size()
 	}
 	a.Count, a.Skipped = a.Count+from.Count, a.Skipped+from.Skipped
+	a.Matches = slices.Grow(a.Matches, max(0, min(len(from.Matches), a.First-len(a.Matches))))
 	for i := range from.Matches {
 		if m := &from.Matches[i]; a.admits(m.Position) {
 			a.add(*m)

@@ -169,8 +169,12 @@ func (r *Result) AppendPeer(b []byte) []byte {
 	for _, group := range partial {
 		b, docs = appendStrings(b, ""), append(docs, api.Document{Body: group})
 	}
+	b = slices.Grow(b, api.SizeHint(&api.ScanPage{Docs: docs}))
+	var encoded []byte
 	for some := range slices.Chunk(docs, api.MaxItems) {
-		b = appendStrings(b, api.Append(nil, &api.ScanPage{Docs: some}))
+		page := &api.ScanPage{Docs: some}
+		encoded = api.Append(slices.Grow(encoded[:0], api.SizeHint(page)), page)
+		b = appendStrings(b, encoded)
 	}
 	return b
 }
@@ -196,6 +200,9 @@ func (r *Result) DecodePeer(b []byte) error {
 	}
 	if d.Err() != nil || len(docs) != len(keys) {
 		return api.Refuse(api.CodeInternal, "the result of a query from another node is damaged")
+	}
+	if len(docs) > 0 && docs[0].ID != "" {
+		r.Matches = slices.Grow(r.Matches, len(docs))
 	}
 	for i, one := range docs {
 		switch {

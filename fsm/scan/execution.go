@@ -29,7 +29,10 @@ type Storage interface {
 	Indexes(in int) (indexes []plan.Index, docs uint64, err error)
 	Plans() *plan.Cache
 	Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(fsm.IndexEntry) (more bool)) error
+	SkipEntries(in int, x *plan.Index, keys index.Range, fn func(fsm.IndexEntry) (skip int, more bool)) error
+	Count(in int) (docs, bytes uint64, err error)
 	Resident(in int, x *plan.Index, read *fsm.ResidentRead) error
+	Level() placement.Level
 	Cost() fsm.Cost
 }
 
@@ -123,18 +126,26 @@ func (x *execution) reset() {
 func (x *execution) run(ctx context.Context) (err error) {
 	q, indexed := x.q, len(x.Walks) > 0
 	switch {
+	case q.countsAll():
+		x.out.Count, _, err = x.storage.Count(0)
 	case q.After == "" && q.Want == api.WantCount && x.Exact && len(x.Walks) == 1 && len(q.Except) == 0:
 		err = x.walk(ctx, 0, func(fsm.IndexEntry) bool { x.out.Count++; return x.withinBudget() })
 	case q.After == "" && x.Cover != nil && q.anyOrder() && x.Walks[0].Index.Traits&(index.Many|index.Wild) == 0:
 		err = x.scanEntries(ctx)
 	case q.After == "" && x.Ordered:
 		err = x.scanSorted(ctx)
-	case !indexed && q.Keys == nil && q.anyOrder() && (len(q.In.Partitions) > 1 || q.Inside != "" || x.inColumns):
+	case !indexed && q.Keys == nil && (q.anyOrder() || x.sortsAll()) && (len(q.In.Partitions) > 1 || q.Inside != "" || x.inColumns):
 		err = x.scanPartitions(ctx)
 	default:
 		err = x.scanByID(ctx)
 	}
 	return cmp.Or(x.err, err, ctx.Err())
+}
+
+// sortsAll reports whether a collection scan ends with a sort, and so may examine documents in any order. Below
+// cluster level 5, the next request may go to a node that cannot resume such a scan.
+func (x *execution) sortsAll() bool {
+	return x.q.Sort != nil && x.q.Rank == nil && x.storage.Level() >= placement.Level5
 }
 
 // push passes a document to the operators, and reports whether the source may continue.
@@ -184,7 +195,7 @@ func (x *execution) choosePlan() error {
 	}
 	// The column cache replaces a plan that reads all documents, or all entries of a complete index.
 	all := len(x.Walks) == 0 || len(x.Walks) == 1 && x.Walks[0].Bound == 0 && !x.Walks[0].Index.Partial() && !x.Walks[0].Index.Spec().Sparse
-	if x.forced || !all || a.PlanOnly {
+	if x.forced || !all || a.PlanOnly || x.skipsEntries() {
 		return nil
 	}
 	var err error
@@ -264,6 +275,13 @@ func (x *execution) question(docs uint64) plan.Question {
 	p.Bare = q.aggregates() || q.NoBody || a.Bare && q.Fields != nil
 	q.restrict(&p)
 	return p
+}
+
+// countsAll reports whether the request is an optimistic count of all documents, which counters answer.
+func (q *Request) countsAll() bool {
+	whole := q.Keys == nil && q.In.Prefix == "" && q.After == "" && len(q.Except) == 0 && q.Rules == nil
+	planned := q.Access.Explain || q.Access.Hint != "" || q.Access.RequireIndex
+	return q.Want == api.WantCount && q.Optimistic && q.At == 0 && whole && !planned && q.Filter.Raw().Len() == 0
 }
 
 // inTransaction reports whether a commit will validate what the request reads.

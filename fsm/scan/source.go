@@ -92,8 +92,8 @@ func (x *execution) pushByID(ctx context.Context, d api.Document) bool {
 		out.After, out.More = d.ID, true
 		return false
 	}
-	full := out.Examined >= x.maxExamined() || out.Size >= cmp.Or(q.MaxBytes, defaultBytes) || q.Sort == nil && out.Full()
-	if out.Examined > 0 && full || out.Size > 0 && out.Size+len(d.Body) > resultBytes {
+	full := out.Examined >= x.maxExamined() || q.Sort == nil && out.Full()
+	if out.Examined > 0 && full || x.responseIsFull(&d) {
 		out.More = true
 		return false
 	}
@@ -103,6 +103,12 @@ func (x *execution) pushByID(ctx context.Context, d api.Document) bool {
 	}
 	out.More = out.Examined%8 == 0 && x.timeIsUp() // an expression may take milliseconds per document
 	return !out.More
+}
+
+// responseIsFull reports whether a document must be left to the next request.
+func (x *execution) responseIsFull(d *api.Document) bool {
+	size := x.out.Size
+	return size > 0 && (size >= cmp.Or(x.q.MaxBytes, defaultBytes) || size+len(d.Body) > resultBytes)
 }
 
 func (x *execution) omits(id string) bool {
@@ -116,11 +122,15 @@ func (x *execution) scanPartitions(ctx context.Context) error {
 	out, current, last := x.out, placement.PartitionID(0), ""
 	out.After = x.q.After
 	return x.storage.ByPartition(0, x.q.After, x.q.Inside, func(p placement.PartitionID, d *api.Document) bool {
+		full := out.Size > MaxAggregated
+		if x.q.Sort != nil {
+			full = x.responseIsFull(d)
+		}
 		switch {
 		case out.Examined == 0:
-		case p != current && (out.Examined >= x.maxExamined() || out.Size > MaxAggregated || x.timeIsUp()):
+		case p != current && (out.Examined >= x.maxExamined() || full || x.timeIsUp()):
 			out.More, out.Passed = true, current+1
-		case p == current && (out.Examined >= 8*x.maxExamined() || out.Size > MaxAggregated || out.Examined%64 == 0 && (x.timeIsUp() || ctx.Err() != nil)):
+		case p == current && (out.Examined >= 8*x.maxExamined() || full || out.Examined%64 == 0 && (x.timeIsUp() || ctx.Err() != nil)):
 			out.More, out.Passed, out.Inside = true, current, last
 		}
 		if out.More {
@@ -137,7 +147,7 @@ func (x *execution) scanPartitions(ctx context.Context) error {
 // too many documents, or the result grows too large, it starts over in ID order.
 func (x *execution) scanEntries(ctx context.Context) error {
 	fits := func() bool { return x.ran.Docs <= x.maxExamined() && x.out.Size <= MaxAggregated }
-	err := x.walk(ctx, 0, func(e fsm.IndexEntry) bool {
+	visit := func(e fsm.IndexEntry) bool {
 		if len(x.q.Except) > 0 && x.omits(e.ID()) {
 			return true
 		}
@@ -159,7 +169,13 @@ func (x *execution) scanEntries(ctx context.Context) error {
 			x.err = fsm.ErrGlance
 		}
 		return fits() && x.withinBudget()
-	})
+	}
+	var err error
+	if x.skipsEntries() {
+		err = x.walkDistinct(ctx, visit)
+	} else {
+		err = x.walk(ctx, 0, visit)
+	}
 	x.out.Examined = x.ran.Docs
 	if fits() || err != nil || x.err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/exec"
 )
 
@@ -43,8 +44,14 @@ func (s *Session) ScanPage(ctx context.Context, req api.ScanRequest) (*api.ScanP
 
 // Count counts documents.
 func (s *Session) Count(ctx context.Context, req *api.CountRequest) (*api.CountReply, *api.Error) {
+	return s.count(ctx, req, s.e.Reads.Count)
+}
+
+type countFunc func(context.Context, *auth.Principal, *api.CountRequest) (*api.CountReply, *api.Error)
+
+func (s *Session) count(ctx context.Context, req *api.CountRequest, inCollection countFunc) (*api.CountReply, *api.Error) {
 	if !s.readsView(ctx, req.Collection) {
-		reply, e := runAs(ctx, s, api.KindCount, req, s.e.Reads.Count)
+		reply, e := runAs(ctx, s, api.KindCount, req, inCollection)
 		if !s.becameView(ctx, req.Collection, e) {
 			return reply, e
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"testing"
 	"time"
 
@@ -185,5 +186,83 @@ func TestDependenciesWithSlowLeaders(t *testing.T) {
 	_, page, err := c.Find(t.Context(), "n1", &api.FindRequest{Collection: "items", Filter: Value(t, `{"city":"Rome"}`), Narrow: true})
 	if err != nil || !page.Narrow {
 		t.Errorf("%+v, %v", page, err)
+	}
+}
+
+// An unfiltered count reads counters without a log entry, and notices an insert before its validation.
+func TestSmallFindCountsAll(t *testing.T) {
+	c := NewFakeCluster(t, 3, 2)
+	FillItems(t, c, 2000)
+	size := func() uint64 {
+		reply, e := Component[*Executor](c.Nodes["n2"].Router).Size(t.Context(), nil, &api.CountRequest{Collection: "items"})
+		if e != nil {
+			t.Fatal(e)
+		}
+		return reply.Count
+	}
+	find := func() uint64 {
+		_, page, err := c.Find(t.Context(), "n2", &api.FindRequest{Collection: "items", NoCursor: true, Want: api.WantCount})
+		if err != nil || page.Time != 0 || page.Cost.Docs != 0 {
+			t.Fatalf("%+v, %v; want counters without a snapshot", page, err)
+		}
+		return page.Count
+	}
+	entries := func() (n uint64) {
+		for _, g := range c.Groups {
+			n += g.Machine.Applied()
+		}
+		return n
+	}
+	for i, count := range []func() uint64{size, find} {
+		want, before := uint64(2000+i), entries()
+		if got := count(); got != want || entries() != before {
+			t.Fatalf("counted %d of %d, with %d log entries", got, want, entries()-before)
+		}
+		var once sync.Once
+		for _, core := range c.Groups {
+			core.Looks = func(validating bool) {
+				if validating {
+					once.Do(func() { c.Put("n1", "items", fmt.Sprint("new", i), M{}) })
+				}
+			}
+		}
+		if got := count(); got != want+1 {
+			t.Fatalf("the count missed an insert: %d, want %d", got, want+1)
+		}
+	}
+}
+
+// A distinct reads a few index entries for each value, and returns what a collection scan returns.
+func TestSmallFindSkipsForDistinct(t *testing.T) {
+	c := NewFakeCluster(t, 3, 2)
+	FillItems(t, c, 2000)
+	for i := range 12 {
+		c.Put("n1", "items", fmt.Sprint("without", i), M{"n": 1})
+	}
+	c.CreateIndex(t, "items", By("-city", "n"))
+	check := func(field, filter string, mostKeys uint64) {
+		t.Helper()
+		q := api.FindRequest{Collection: "items", Want: api.WantDistinct, Field: field, Filter: Value(t, filter), Hint: api.Natural}
+		_, _, _, want := c.Read(t, &q)
+		for _, q.NoCursor = range []bool{false, true} {
+			q.Hint = ""
+			_, page, err := c.Find(t.Context(), "n1", &q)
+			if err != nil || fmt.Sprintf("%x", page.Values) != want {
+				t.Fatalf("distinct %s of %s differs: %+v, %v", field, filter, page, err)
+			}
+			if page.Cost.Keys > mostKeys {
+				t.Errorf("distinct %s of %s reads %d rows, want %d at most", field, filter, page.Cost.Keys, mostKeys)
+			}
+		}
+	}
+	check("city", `{}`, 200)
+	check("city", `{"city":{"$gt":"Kiel"}}`, 200)
+	check("n", `{"city":"Rome"}`, 400)
+	check("city", `{"n":{"$gt":21}}`, 1600)
+	for i := range 12 { // some of them follow a document without the field
+		id := fmt.Sprint("null", i)
+		c.Put("n1", "items", id, M{"city": nil, "n": 2})
+		check("city", `{}`, 200)
+		c.One("n1", "items", api.WriteItem{Op: api.OpPut, ID: id, Body: Value(t, `{"city":"Rome"}`)})
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -14,6 +15,15 @@ import (
 
 // Count serves KindCount. It counts what the caller's rules show.
 func (r *Executor) Count(ctx context.Context, caller *auth.Principal, req *api.CountRequest) (*api.CountReply, *api.Error) {
+	return r.count(ctx, caller, req, snapshot)
+}
+
+// Size is Count for a caller that needs no read timestamp. It usually writes no log entry.
+func (r *Executor) Size(ctx context.Context, caller *auth.Principal, req *api.CountRequest) (*api.CountReply, *api.Error) {
+	return r.count(ctx, caller, req, validated)
+}
+
+func (r *Executor) count(ctx context.Context, caller *auth.Principal, req *api.CountRequest, mode consistency) (*api.CountReply, *api.Error) {
 	s := &scanExecution{r: r, caller: caller, req: &api.ScanRequest{Collection: req.Collection, Prefix: req.Prefix}, start: time.Now()}
 	subj := router.Subject{Collection: req.Collection}
 	if len(req.Prefix) > api.MaxIDBytes || !utf8.ValidString(req.Prefix) {
@@ -27,6 +37,11 @@ func (r *Executor) Count(ctx context.Context, caller *auth.Principal, req *api.C
 		if hides(s.rules) && s.rules.Read != nil {
 			return r.countVisible(ctx, caller, req)
 		}
+		if mode == validated && req.Prefix == "" && !s.restricted() {
+			if reply, ok := s.countOptimistic(ctx); ok {
+				return reply, nil
+			}
+		}
 		reply, e := s.countAll(ctx, subj)
 		if e == nil {
 			if hides(s.rules) { // the bytes include hidden fields
@@ -38,6 +53,34 @@ func (r *Executor) Count(ctx context.Context, caller *auth.Principal, req *api.C
 			return nil, e
 		}
 	}
+}
+
+// countOptimistic reads the counters of this node's replicas, and validates them. It fails if the node lacks a
+// replica, or if the collection was written meanwhile.
+func (s *scanExecution) countOptimistic(ctx context.Context) (_ *api.CountReply, ok bool) {
+	reply := &api.CountReply{Cost: api.Cost{Groups: uint32(len(s.groups))}}
+	f := &findExecution{optimistic: &optimisticRead{}}
+	f.r, f.view = s.r, s.view
+	for _, p := range s.groups {
+		replica, ok := s.r.Opts.Groups.Group(p.group)
+		if !ok {
+			return nil, false
+		}
+		view := replica.Glance(fsm.Footprint{Ranges: []fsm.Range{s.in(p)}})
+		docs, bytes, err := view.Count(0)
+		f.optimistic.reads = append(f.optimistic.reads, groupRead{part: p, seen: view.Seen()})
+		view.Close()
+		if err != nil {
+			return nil, false
+		}
+		reply.Count += docs
+		reply.Bytes += bytes
+	}
+	ctx, cancel := beforeDeadline(ctx, s.start.Add(s.r.Opts.RoundTrip.Extend(optimisticTime, 6)))
+	defer cancel()
+	ok = f.validate(ctx)
+	reply.Cost.WaitMicros = router.Micros(s.start)
+	return reply, ok
 }
 
 // exactCuts is how many cuts a count makes, if transactions are found committed

@@ -224,7 +224,11 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 		n, _ := doc.Raw(batch.Docs[0].Body).Int()
 		page.Count = uint64(n)
 	case api.WantDistinct, api.WantGroups, api.WantParts:
-		page.Values = doc.AppendArrayHead(nil, len(batch.Docs))
+		size := 0
+		for i := range batch.Docs {
+			size += len(batch.Docs[i].Body)
+		}
+		page.Values = slices.Grow(doc.AppendArrayHead(nil, len(batch.Docs)), size)
 		for i := range batch.Docs {
 			page.Values = append(page.Values, batch.Docs[i].Body...)
 		}

@@ -2,6 +2,7 @@ package exec
 
 import (
 	"context"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -30,6 +31,7 @@ func (b *Batch) Reset() {
 }
 
 func (b *Batch) appendBodies(bodies ...doc.Raw) {
+	b.Docs = slices.Grow(b.Docs, len(bodies))
 	for _, body := range bodies {
 		b.Docs = append(b.Docs, api.Document{Body: body})
 	}

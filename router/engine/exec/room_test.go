@@ -208,9 +208,12 @@ type asking struct {
 }
 
 func (a asking) Call(ctx context.Context, to placement.NodeID, kind api.Kind, body []byte) ([]byte, error) {
-	if kind == api.KindGet {
+	if kind == api.KindVotedGet {
+		d := router.ReadPeer(body)
+		d.Uvarint()
+		readVote(&d.Reader)
 		var q api.GetRequest
-		if err := api.Decode(body, &q); err != nil {
+		if err := api.Decode(d.B, &q); err != nil {
 			return nil, err
 		}
 		now := a.now.Add(int64(q.MaxBytes))

@@ -1,0 +1,114 @@
+package fsm
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/mvcc"
+	"github.com/impossibledb/idb/placement"
+)
+
+const (
+	// idsPerPartition is how many IDs a scan caches for each seek, at most.
+	idsPerPartition = 16
+	// idsAtOnce is how many IDs a scan takes from the cache under its lock.
+	idsAtOnce = 32
+)
+
+// usesCachedIDs reports whether a scan may follow the idCache. Its documents are then not of one state, which
+// only validation makes up for.
+func (s *snapshot) usesCachedIDs(in int) bool {
+	return s.visit != nil && s.glance && s.of.Ranges[in].Prefix == "" && len(s.of.Ranges[in].Partitions) > 1
+}
+
+// iterateCached is Iterate with a lookup for each cached ID.
+func (s *snapshot) iterateCached(in int, after string, reverse bool, fn func(placement.PartitionID, *api.Document) (more bool)) error {
+	partitions, err := s.lies(in)
+	if err != nil {
+		return err
+	}
+	r := &s.of.Ranges[in]
+	left := allIDs
+	if after != "" {
+		left = left.after(after, reverse)
+	}
+	var buffer [idsAtOnce]mvcc.LocatedID
+	var d api.Document
+	for left.from < left.to {
+		ids, rest, ok := s.m.ids.first(buffer[:0], r.Collection, left, reverse)
+		if !ok {
+			if ids, rest, err = s.readIDs(r.Collection, left, reverse); err != nil {
+				return err
+			}
+		}
+		left = rest
+		for _, x := range ids {
+			if _, wanted := slices.BinarySearch(partitions, x.Partition); !wanted {
+				continue
+			}
+			var refusal error
+			d, refusal, err = s.get(&ReadKey{Partition: x.Partition, Epoch: s.epochOf(r), Collection: r.Collection, ID: x.ID}, 0)
+			if e, ok := refusal.(*Error); ok && e.Code == api.CodeNotFound {
+				continue
+			}
+			if refusal != nil {
+				return refusal
+			}
+			if err != nil || !fn(x.Partition, &d) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// epochOf is the epoch with which the documents of a range are looked up.
+func (s *snapshot) epochOf(r *Range) placement.Epoch {
+	if r.Epoch == 0 {
+		return s.m.view.Load().newest
+	}
+	return r.Epoch
+}
+
+// readIDs is idCache.first from the engine. It adds the IDs to the cache.
+func (s *snapshot) readIDs(c placement.CollectionID, r idRange, reverse bool) (ids []mvcc.LocatedID, rest idRange, err error) {
+	if err := s.open(); err != nil {
+		return nil, r, err
+	}
+	scan := mvcc.Scan{Group: s.m.group, Collection: c, Reverse: reverse}
+	view := s.m.view.Load()
+	scan.Partitions = s.m.occupied(view, c, view.partitions)
+	ids, last, err := s.reader.FirstIDs(&scan, r.from, r.to, idsPerPartition)
+	if err != nil {
+		return nil, r, err
+	}
+	read := r
+	if last != "" {
+		rest = r.after(last, reverse)
+		read = idRange{r.from, rest.from}
+		if reverse {
+			read = idRange{rest.to, r.to}
+		}
+	}
+	s.m.ids.add(c, read, ids, &s.m.written, s.since)
+	slices.SortFunc(ids, func(a, b mvcc.LocatedID) int { return strings.Compare(a.ID, b.ID) })
+	if reverse {
+		slices.Reverse(ids)
+	}
+	return ids, rest, nil
+}
+
+// occupied returns those of some partitions in which a collection has rows. Under a later view than v it returns
+// all: the rows that a reader sees may have been removed since, and a partition that has left has no counts.
+func (m *Machine) occupied(v *view, c placement.CollectionID, partitions []placement.PartitionID) []placement.PartitionID {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if m.view.Load() != v && !mutant.On(mutant.LeftPartitionSkipped) {
+		return partitions
+	}
+	return slices.DeleteFunc(slices.Clone(partitions), func(p placement.PartitionID) bool {
+		return m.counts[countKey{p, c}].rows == 0
+	})
+}
