@@ -33,6 +33,10 @@ type Group interface {
 	BeginSnapshot(at hlc.Timestamp, f fsm.Footprint) func(context.Context) (fsm.Snapshot, error)
 	Join(read any, serve shardgroup.Joined) bool
 
+	// Vote is what a follower sends along with a read. BeginVotedSnapshot is BeginSnapshot for such a read.
+	Vote() shardgroup.Vote
+	BeginVotedSnapshot(v shardgroup.Vote, f fsm.Footprint) func(context.Context) (fsm.Snapshot, error)
+
 	// SnapshotHere reads this replica, leader or not, at a timestamp up to Resolved. It returns false if data
 	// may be missing. NoteResolved stores at this replica what ResolvedNow returned at the leader.
 	SnapshotHere(at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, bool)

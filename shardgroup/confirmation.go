@@ -78,8 +78,9 @@ func (r *replica) ReadIndex(ctx context.Context) error {
 // Confirmations of other reads can queue behind a batch. So its owner must call Send, and must not block
 // before that.
 type ConfirmationBatch struct {
-	voters []raft.ServerID // that the batch queries
-	lanes  []*confirmLane  // that the batch has made busy
+	voters []raft.ServerID            // that the batch queries
+	lanes  []*confirmLane             // that the batch has made busy
+	votes  map[placement.GroupID]Vote // that the read has brought
 }
 
 // Send sends the confirmations.

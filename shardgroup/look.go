@@ -21,7 +21,7 @@ func (g *Group) BeginUnchanged(s *fsm.Seen, batch *ConfirmationBatch) func(conte
 		err := g.notLeader()
 		return func(context.Context) (bool, error) { return false, err }
 	}
-	c := g.joinConfirmation(batch)
+	c := g.confirmWith(batch.voteFor(g.id), batch)
 	return func(ctx context.Context) (bool, error) {
 		if err := g.awaitConfirmation(ctx, c); err != nil {
 			return false, err

@@ -275,6 +275,13 @@ func (g FakeReplica) Glance(f fsm.Footprint) *fsm.Glance {
 	return g.Core.Machine.Glance(f)
 }
 
+// Vote has a term, so that reads between nodes take the path of votes. The leader confirms without it.
+func (g FakeReplica) Vote() shardgroup.Vote { return shardgroup.Vote{Term: 1} }
+
+func (g FakeReplica) BeginVotedSnapshot(_ shardgroup.Vote, f fsm.Footprint) func(context.Context) (fsm.Snapshot, error) {
+	return g.BeginSnapshot(0, f)
+}
+
 func (g FakeReplica) BeginUnchanged(s *fsm.Seen, _ *shardgroup.ConfirmationBatch) func(context.Context) (bool, error) {
 	if g.Core.Looks != nil {
 		g.Core.Looks(true)

@@ -64,6 +64,7 @@ func NewExecutor(r *router.Router, commits *commit.Committer) *Executor {
 	r.Handle(api.KindQueryHistory, x.serveHistory)
 	r.Handle(api.KindReplay, x.serveReplay)
 	r.Handle(api.KindUnchanged, x.serveUnchanged)
+	r.Handle(api.KindVotedGet, x.serveVotedGet)
 	return x
 }
 

@@ -20,7 +20,7 @@ import (
 // An optimistic read sends one request to each node, for all groups that it leads:
 //
 //	KindGlance:    version u8 = 1 | n, scan.Request … → version | (scan.Result, fsm.Seen) …
-//	KindUnchanged: version u8 = 1 | n, (group, fsm.Seen) … → version | unchanged u8 …
+//	KindUnchanged: version u8 = 1 | n, (group, fsm.Seen) … | from level 5 on, n votes → version | unchanged u8 …
 //
 // A node that does not lead one of the groups rejects the request.
 
@@ -91,6 +91,9 @@ func (f *findExecution) validateRemote(ctx context.Context, by map[placement.Nod
 		for _, p := range of {
 			body = p.seen.Append(binary.AppendUvarint(body, uint64(p.group)))
 		}
+		for i := 0; i < len(of) && f.view.Level >= placement.Level5; i++ {
+			body = appendVote(body, f.r.voteIn(f.view, of[i].group))
+		}
 		response, err := f.r.Call(ctx, nodes[n], api.KindUnchanged, body, 0)
 		if err != nil || len(response) != 1+len(of) || response[0] != router.PeerVersion {
 			return
@@ -106,21 +109,27 @@ func (r *Executor) serveUnchanged(ctx context.Context, body []byte) ([]byte, err
 	d := router.ReadPeer(body)
 	n := d.Count(5, maxPeerGroups)
 	groups, seen := make([]router.Group, n), make([]fsm.Seen, n)
+	ids := make([]placement.GroupID, n)
 	for i := range groups {
-		id := placement.GroupID(d.Uvarint32())
+		ids[i] = placement.GroupID(d.Uvarint32())
 		if seen[i] = fsm.ReadSeen(&d.Reader); d.Err() != nil {
 			break
 		}
 		var e *api.Error
-		if groups[i], e = r.LocalLeader(id); e != nil {
+		if groups[i], e = r.LocalLeader(ids[i]); e != nil {
 			return nil, e
+		}
+	}
+	var batch shardgroup.ConfirmationBatch
+	if len(d.B) > 0 {
+		for _, id := range ids {
+			batch.AddVote(id, readVote(&d.Reader))
 		}
 	}
 	if bad := router.Malformed(d.End(), "validation request"); bad != nil {
 		return nil, bad
 	}
 	waits := make([]func(context.Context) (bool, error), n)
-	var batch shardgroup.ConfirmationBatch
 	for i, g := range groups {
 		waits[i] = g.BeginUnchanged(&seen[i], &batch)
 	}

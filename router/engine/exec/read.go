@@ -84,7 +84,8 @@ type lookup struct {
 	coll    *placement.Collection
 	results []api.GetResult
 	share   memory.Response
-	whole   bool // it has waited for memory for the largest document
+	voted   groupVote // of the node that has forwarded it
+	whole   bool      // it has waited for memory for the largest document
 }
 
 // maxGetBytes bounds the documents of one response, which is one frame. forwardBytes bounds those of one
@@ -106,6 +107,10 @@ func documentBudget(req *api.GetRequest) int64 {
 
 // Get serves KindGet.
 func (r *Executor) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply, *api.Error) {
+	return r.get(ctx, req, groupVote{})
+}
+
+func (r *Executor) get(ctx context.Context, req *api.GetRequest, voted groupVote) (*api.GetReply, *api.Error) {
 	start := time.Now()
 	switch {
 	case len(req.IDs) == 0:
@@ -136,6 +141,7 @@ func (r *Executor) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply,
 		most = min(most, int64(req.MaxBytes))
 	}
 	l := &lookup{r: r, req: req, view: v, coll: c, results: make([]api.GetResult, len(req.IDs)), share: memory.Response{Pool: r.Memory.Reads, Max: most}}
+	l.voted = voted
 	defer l.share.Release()
 	todo := make([]int, 0, len(req.IDs))
 	for i, id := range req.IDs {
@@ -333,6 +339,10 @@ func (l *lookup) begin(p *lookupPart) {
 	for n, i := range p.items {
 		keys[n] = l.key(i)
 	}
+	if l.voted.group == p.id && l.req.AtTime == 0 {
+		p.snapshot = p.group.BeginVotedSnapshot(l.voted.vote, fsm.Footprint{Documents: keys})
+		return
+	}
 	p.snapshot = p.group.BeginSnapshot(hlc.Timestamp(l.req.AtTime), fsm.Footprint{Documents: keys})
 }
 
@@ -444,7 +454,8 @@ func (l *lookup) fetch(ctx context.Context, id placement.GroupID, node placement
 	for n, i := range items {
 		sub.IDs[n] = l.req.IDs[i]
 	}
-	body, err := l.r.Call(ctx, node, api.KindGet, api.Append(nil, &sub), len(items))
+	kind, body := l.r.encodeGet(l.view, id, &sub)
+	body, err := l.r.Call(ctx, node, kind, body, len(items))
 	var reply api.GetReply
 	if err == nil {
 		if err = api.Decode(body, &reply); err == nil && len(reply.Results) != len(items) {

@@ -171,6 +171,8 @@ var (
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
 	dependencies    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestDependenciesAfterAWrite$", seconds: 10}
+	cachedIDs       = catcher{ring: "unit", pkg: "fsm", run: "^TestCachedIDs$|^TestCachedIDsAfterMoves$|^TestScanAfterPartitionLeft$", seconds: 30}
+	followerVotes   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestVoteConfirms$", seconds: 30}
 	smallFinds      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestSmallFind", seconds: 10}
 	columnChanges   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFollowChanges$", seconds: 10}
 	columnParts     = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsOfLargePartitions$", seconds: 10}
@@ -270,6 +272,14 @@ var table = []row{
 	{mutant.LookEntriesUnlisted, "index entries that were written since do not count", smallFinds, `while new is written`, 3},
 	{mutant.LookTraitsUnread, "a search for plain values passes over the first array that comes since", smallFinds, `while other is written`, 3},
 	{mutant.KeyRemembered, "what is remembered of an index's key stays when documents get or lose it", smallFinds, `in two looks`, 3},
+	{mutant.CountersUnvalidated, "an optimistic count is not validated", smallFinds, `missed an insert`, 1},
+	{mutant.DistinctSkipsNull, "after a document without the field, distinct skips those with null", smallFinds, `distinct .* differs`, 1},
+	{mutant.IDsStale, "Apply does not add new documents to the cached IDs", cachedIDs, `got .*, want`, 1},
+	{mutant.IDsAddedLate, "a reader caches IDs without those that were inserted while it read", cachedIDs, `got .*, want`, 1},
+	{mutant.IDsOutliveMove, "cached IDs lack the documents of a partition that has arrived", cachedIDs, `got .*, want`, 1},
+	{mutant.LeftPartitionSkipped, "a scan takes a partition that has just left for an empty one", cachedIDs, `takes .* for empty`, 1},
+	{mutant.VoteOfLaterTerm, "a follower's vote counts although it knows a later term", followerVotes, `a deposed leader`, 1},
+	{mutant.VoteOfMinority, "a follower's vote counts although it makes no majority", followerVotes, `a deposed leader`, 1},
 	{mutant.ScanPartlyValidated, "an optimistic scan is validated in its first partition only", smallFinds, `missed an insert`, 3},
 	{mutant.OwnReadUnbound, "after a write, a transaction does not depend on the index ranges that it reads", dependencies, `moves to Bern`, 3},
 	{mutant.LookFailedOnly, "only the groups where something has changed are asked again", smallFinds, `became 1, then`, 3},
