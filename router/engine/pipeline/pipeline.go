@@ -212,8 +212,14 @@ func Parse(steps doc.Raw, env *Env, collection string) (*Pipeline, error) {
 	if err != nil || collection == "" {
 		return p, err
 	}
-	if early := groupedEarly(elements(steps)); early != nil {
-		return parse(array(early), env, collection, nil, onTop)
+	all, rewritten := elements(steps), false
+	for _, rewrite := range []func([]doc.Raw) []doc.Raw{matchedEarly, groupedEarly} {
+		if better := rewrite(all); better != nil {
+			all, rewritten = better, true
+		}
+	}
+	if rewritten {
+		return parse(array(all), env, collection, nil, onTop)
 	}
 	return p, nil
 }

@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"context"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -48,7 +49,7 @@ func (p *Pages) Next(ctx context.Context, out *exec.Batch) error {
 		if err != nil {
 			return err
 		}
-		out.Docs = page.Docs
+		out.Docs = slices.Grow(page.Docs, doc.Raw(page.Values).Len())
 		for it := doc.Raw(page.Values).Iter(); it.Next(); {
 			out.Docs = append(out.Docs, api.Document{Body: it.Value()})
 		}

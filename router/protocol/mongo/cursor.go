@@ -90,6 +90,7 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 				}
 				break
 			}
+			r.reserve(len(d))
 			before := r.mark()
 			r.name(0x03, itoa(n))
 			at := len(r.b)
@@ -103,6 +104,7 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 			}
 		} else {
 			size, before := int(binary.LittleEndian.Uint32(c.waiting)), r.mark()
+			r.reserve(size)
 			r.name(0x03, itoa(n))
 			if c.full = n > 0 && !r.fits(len(r.b)-start+size); c.full {
 				r.undo(before)

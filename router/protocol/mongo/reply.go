@@ -1,8 +1,10 @@
 package mongo
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math"
+	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
@@ -32,6 +34,19 @@ func (r *reply) fits(bytes int) bool {
 		r.granted = r.pool.Grant(maxBatchBytes, smallBatch)
 	}
 	return int64(bytes) <= r.granted
+}
+
+// reserve makes room for a document of about some bytes. append alone would copy a large batch five times.
+func (r *reply) reserve(bytes int) {
+	needed := bytes + bytes/2 + 64
+	if cap(r.b)-len(r.b) >= needed {
+		return
+	}
+	most := smallBatch
+	if r.pool == nil || r.granted > 0 {
+		most = int(cmp.Or(r.granted, maxBatchBytes))
+	}
+	r.b = slices.Grow(r.b, max(needed, min(3*len(r.b), most+needed-len(r.b))))
 }
 
 func (r *reply) release() {
