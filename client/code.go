@@ -108,6 +108,8 @@ const (
 	ActBalance = api.ActBalance
 	ActSpread  = api.ActSpread
 
+	ActAutoGroups = api.ActAutoGroups
+
 	ActFinalize = api.ActFinalize
 )
 

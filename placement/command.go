@@ -72,6 +72,9 @@ type Command struct {
 	SetPlugin   *SetPlugin
 	CreateCopy  *CreateCopy
 
+	SetAutoGroups *SetAutoGroups
+	Grow          *Grow
+
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By
 	At uint64 // hlc timestamp

@@ -44,6 +44,7 @@ const (
 	Level4 Level = 4
 	// Level5: users have quotas, and the catalog has a reserve (quotas.go). A history lease can name its user.
 	// A geospatial index rejects a document with too many positions.
+	// The number of shard groups can be automatic (grow.go), and reads between nodes carry votes.
 	Level5 Level = 5
 
 	// LatestLevel is the newest level that this build reads.
@@ -60,7 +61,7 @@ func (l Level) Brings() string {
 	case Level4:
 		return "more forms of indexes and new settings"
 	case Level5:
-		return "quotas of users"
+		return "quotas of users, and an automatic number of shard groups"
 	}
 	return "what only newer builds know"
 }

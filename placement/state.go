@@ -246,6 +246,8 @@ type State struct {
 	Vacant    []GroupID
 	NextGroup GroupID
 	Balance   Balance // see balance.go
+	// AutoGroups says that the cluster adds shard groups when it needs them; see grow.go.
+	AutoGroups bool
 
 	Users []User     // by name; see access.go
 	Roles []api.Role // by name, without those that are built in
@@ -323,6 +325,7 @@ func (s *State) Topology() api.Topology {
 	t := api.Topology{
 		ClusterID: s.ClusterID, Epoch: uint64(s.Epoch), Catalog: s.Catalog, Settings: s.Settings, Leaders: s.Leaders, Level: uint32(s.Level.orFirst()),
 		LeaderRegion: s.LeaderRegion,
+		AutoGroups:   s.AutoGroups,
 		Owners:       make([]uint32, len(s.Owners)),
 		Groups:       make([]api.GroupInfo, 0, len(s.Groups)),
 		Nodes:        make([]api.NodeInfo, 0, len(s.Nodes)),

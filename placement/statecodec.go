@@ -117,6 +117,7 @@ func (f *codec) sections(s *State, all []*Collection) {
 	f.leaderRegion(&s.LeaderRegion)
 	f.quotas(&s.Settings.Quotas)
 	f.charges(s, all)
+	f.autoGroups(&s.AutoGroups)
 	f.history(&s.History)
 	f.journal(&s.Journal)
 	f.moves(s)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/fsm"
@@ -174,6 +175,9 @@ func (r *Router) Load() *balance.Report {
 		machine, ok := MachineOf(leader)
 		if !ok {
 			continue
+		}
+		if timed, ok := leader.(interface{ ApplyTime() time.Duration }); ok && v.AutoGroups {
+			out.Applying = append(out.Applying, balance.Applying{Group: id, Total: timed.ApplyTime()})
 		}
 		for p, s := range machine.PartitionSizes() {
 			if v.Owner(p) == id {

@@ -8,7 +8,7 @@ mkdir -p "$dir"
 [ -x "$dir/python/bin/python" ] || python3 -m venv "$dir/python"
 "$dir/python/bin/python" -m pip install --quiet --disable-pip-version-check 'schemathesis==4.32.5'
 
-"$idb" dev --port 0 >"$dir/log" 2>&1 &
+"$idb" dev --shards 3 --port 0 >"$dir/log" 2>&1 &
 node=$!
 trap 'kill $node' EXIT
 for _ in $(seq 120); do

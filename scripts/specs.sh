@@ -19,7 +19,7 @@ if [ ! -d "$dir/pymongo-$version" ]; then
     tar -xzf "$dir/pymongo-$version.tar.gz" -C "$dir"
 fi
 
-"$dir/idb" dev --port 0 >"$dir/log" 2>&1 &
+"$dir/idb" dev --shards 3 --port 0 >"$dir/log" 2>&1 &
 node=$!
 trap 'kill $node' EXIT
 for _ in $(seq 120); do

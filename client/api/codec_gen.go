@@ -106,6 +106,7 @@ var kindNames = [256]string{
 	KindGroupIndexes:     "group_indexes",
 	KindGlance:           "glance",
 	KindUnchanged:        "unchanged",
+	KindVotedGet:         "voted_get",
 	KindGroupMove:        "group_move",
 	KindLoad:             "load",
 	KindRaftHeartbeats:   "raft_heartbeats",
@@ -8548,6 +8549,8 @@ func (m *StreamAppend) decode(r *reader) {
 func (m *Topology) AppendTo(dst []byte) []byte {
 	n := 18
 	switch {
+	case m.AutoGroups:
+		n = 20
 	case len(m.LeaderRegion) != 0:
 		n = 19
 	}
@@ -8604,6 +8607,10 @@ func (m *Topology) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendString(dst, m.LeaderRegion)
+	if n == 19 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.AutoGroups)
 	return dst
 }
 
@@ -8684,6 +8691,7 @@ func (m *Topology) decode(r *reader) {
 	}
 	m.Balance.decode(r)
 	m.LeaderRegion = strings.Clone(r.string())
+	m.AutoGroups = r.bool()
 	r.close(outer)
 }
 

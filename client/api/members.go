@@ -18,13 +18,14 @@ const (
 	ActGroups  MemberAct = 8 // there are to be Group shard groups
 	ActBalance MemberAct = 9 // the balancer may do what Group says, one of the constants of Balance
 
-	ActSpread   MemberAct = 10 // replicas and leaders move to where the nodes' regions and zones require them
-	ActFinalize MemberAct = 15 // ends an upgrade: the cluster level rises to the newest that all nodes read
+	ActSpread     MemberAct = 10 // replicas and leaders move to where the nodes' regions and zones require them
+	ActAutoGroups MemberAct = 11 // the cluster adds shard groups when it needs them, until the next ActGroups
+	ActFinalize   MemberAct = 15 // ends an upgrade: the cluster level rises to the newest that all nodes read
 )
 
 // String is the act's word, or the number of one that is not known here.
 func (a MemberAct) String() string {
-	if words := [...]string{"", "repair", "replace", "add", "drain", "remove", "move", "stay", "groups", "balance", "spread"}; a > 0 && int(a) < len(words) {
+	if words := [...]string{"", "repair", "replace", "add", "drain", "remove", "move", "stay", "groups", "balance", "spread", "auto-groups"}; a > 0 && int(a) < len(words) {
 		return words[a]
 	}
 	if a == ActFinalize {

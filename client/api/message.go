@@ -688,6 +688,7 @@ type Topology struct {
 	Balance    BalanceInfo
 
 	LeaderRegion string `wire:"optional" json:",omitempty"` // where leaders should be; empty: anywhere
+	AutoGroups   bool   `wire:"optional" json:",omitempty"` // the cluster adds shard groups when it needs them
 }
 
 // GroupInfo is a shard group. Leader is a hint.
@@ -715,7 +716,7 @@ type NodeInfo struct {
 // interruption, to any of the nodes.
 type ClusterInitRequest struct {
 	Nodes      []string // client addresses
-	Shards     uint32   // shard groups
+	Shards     uint32   // shard groups; 0: as few as the nodes need, and more when the cluster needs them
 	Replicas   uint32   // per shard group
 	Partitions uint32   // a prime
 	Leaders    Leaders

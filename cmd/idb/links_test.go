@@ -49,7 +49,7 @@ func startDevProcess(t testing.TB, flags ...string) *devProcess {
 		t.Skip("starts clusters")
 	}
 	p := &devProcess{dir: t.TempDir()}
-	p.cmd = program(t, cmp.Or(os.Getenv("IDB_TEST_BINARY"), os.Args[0]), append([]string{"dev", "--port", "0", "--data", p.dir}, flags...)...)
+	p.cmd = program(t, cmp.Or(os.Getenv("IDB_TEST_BINARY"), os.Args[0]), append([]string{"dev", "--shards=3", "--port", "0", "--data", p.dir}, flags...)...)
 	pipe, err := p.cmd.StderrPipe()
 	if err == nil {
 		err = p.cmd.Start()

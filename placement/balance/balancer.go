@@ -34,6 +34,9 @@ type Options struct {
 	Regret time.Duration
 	// LeadersRest is the time between two changes of where leaders should be. Zero means 1m.
 	LeadersRest time.Duration
+	// GroupBytes is the size of an average shard group at which a Grower doubles their number. Smaller groups
+	// are rebuilt sooner, and more transactions span several. Zero means 16 GiB.
+	GroupBytes float64
 }
 
 func (o Options) withDefaults() Options {
@@ -48,6 +51,7 @@ func (o Options) withDefaults() Options {
 	set(&o.MaxMoves, 64)
 	set(&o.Regret, 24*time.Hour)
 	set(&o.LeadersRest, time.Minute)
+	set(&o.GroupBytes, 16<<30)
 	return o
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/impossibledb/idb/fsm/field"
 	"github.com/impossibledb/idb/placement"
@@ -17,6 +18,13 @@ type Report struct {
 	Places     []string // regions and zones that requests came from, as PlaceOf has them
 	Partitions []Served // in order
 	Hot        []Hot
+	Applying   []Applying // of the groups that it leads; only in a cluster with AutoGroups
+}
+
+// Applying is how long a replica has applied log entries since its start.
+type Applying struct {
+	Group placement.GroupID
+	Total time.Duration
 }
 
 // Served is one partition. The node's counters go on if another one leads the group.
@@ -51,6 +59,7 @@ const (
 	MaxPlaces = 16
 	MaxHot    = 16
 	maxName   = 4 << 10
+	maxMicros = 1 << 53 // fits a time.Duration
 )
 
 const reportVersion = 1
@@ -59,6 +68,8 @@ const reportVersion = 1
 //
 //	| version u8 | start u64 | n uvarint, places | n uvarint, partitions | n uvarint, hot documents |
 //	partition | distance to the last one uvarint | led u8 | documents, bytes, reads, writes uvarint | from, one for each place |
+//
+// Unless Applying is empty, it follows: | n uvarint | (group, microseconds uvarint) … |
 func (r *Report) Append(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(append(b, reportVersion), r.Start)
 	uint := func(v uint64) { b = binary.AppendUvarint(b, v) }
@@ -95,6 +106,13 @@ func (r *Report) Append(b []byte) []byte {
 		b = field.AppendBytes(b, h.ID)
 		uint(h.Share)
 	}
+	if len(r.Applying) > 0 {
+		uint(uint64(len(r.Applying)))
+	}
+	for _, a := range r.Applying {
+		uint(uint64(a.Group))
+		uint(uint64(a.Total.Microseconds()))
+	}
 	return b
 }
 
@@ -126,6 +144,13 @@ func ReadReport(node placement.NodeID, b []byte) (*Report, error) {
 	}
 	for range d.Count(4, MaxHot) {
 		r.Hot = append(r.Hot, Hot{placement.PartitionID(d.Uvarint32()), placement.CollectionID(d.Uvarint32()), string(d.Bytes(maxName)), d.Uvarint()})
+	}
+	if len(d.B) > 0 && d.B[0] != 0 {
+		for range d.Count(2, placement.MaxShards) {
+			group := placement.GroupID(d.Uvarint32())
+			micros := min(d.Uvarint(), maxMicros)
+			r.Applying = append(r.Applying, Applying{group, time.Duration(micros) * time.Microsecond})
+		}
 	}
 	return r, d.End()
 }

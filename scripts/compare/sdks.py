@@ -6,7 +6,7 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
-from orders.clusters import HOST, NODES, Idb
+from orders.clusters import HOST, Idb
 from orders.settings import ComparisonError, from_environment
 
 SDKS = ["typescript", "python", "rust"]
@@ -23,7 +23,7 @@ def main() -> bool:
         cluster.start()
         env = os.environ | {
             "IDB": str(Path(settings.idb).resolve()),
-            "IDB_URL": "idb://" + ",".join(f"{HOST}:{Idb.CLIENT_PORT + node}" for node in NODES),
+            "IDB_URL": "idb://" + ",".join(f"{HOST}:{Idb.CLIENT_PORT + node}" for node in cluster.nodes),
             "IDB_TEST_MONGO_URL": f"mongodb://{','.join(cluster.endpoints())}/",
         }
         runs = [subprocess.run(["make", "-s", "-C", CLIENT / name, "bench"], env=env, check=False) for name in names]

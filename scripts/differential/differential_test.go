@@ -49,7 +49,7 @@ func TestDifferential(t *testing.T) {
 	if mongod == "" || idb == "" {
 		t.Skip("needs IDB_TEST_MONGOD and IDB_TEST_BINARY (make test-all PARTS=differential)")
 	}
-	ours, theirs, began := startIDB(t, idb), startMongod(t, mongod), time.Now()
+	ours, theirs, began := startIDB(t, idb, "--shards=3"), startMongod(t, mongod), time.Now()
 	total := &tally{counts: map[string]int{}}
 	var rounds atomic.Int64
 	var wg sync.WaitGroup

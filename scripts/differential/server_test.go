@@ -26,7 +26,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func start(t *testing.T, cmd *exec.Cmd, ready *regexp.Regexp) (match []string) {
+func start(t testing.TB, cmd *exec.Cmd, ready *regexp.Regexp) (match []string) {
 	out := must(cmd.StdoutPipe())
 	cmd.Stderr = cmd.Stdout
 	if err := cmd.Start(); err != nil {
@@ -46,13 +46,13 @@ func start(t *testing.T, cmd *exec.Cmd, ready *regexp.Regexp) (match []string) {
 	return match
 }
 
-func startIDB(t *testing.T, program string) (address string) {
-	cmd := exec.Command(program, "dev", "--port", "0")
+func startIDB(t testing.TB, program string, flags ...string) (address string) {
+	cmd := exec.Command(program, append([]string{"dev", "--port", "0"}, flags...)...)
 	cmd.Env = append(os.Environ(), "GOGC=400")
 	return start(t, cmd, regexp.MustCompile(`mongodb://([^/\s]+)`))[1]
 }
 
-func startMongod(t *testing.T, program string) (address string) {
+func startMongod(t testing.TB, program string) (address string) {
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	l.Close()
 	port := strconv.Itoa(l.Addr().(*net.TCPAddr).Port)

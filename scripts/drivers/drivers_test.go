@@ -120,7 +120,7 @@ func startCluster(t *testing.T, size int, flags ...string) (nodes []*node, doors
 	}
 	all := strings.Join(clients, ",")
 	t.Setenv("IDB_ADDR", all)
-	run(t, "cluster", "init", "--nodes", all)
+	run(t, "cluster", "init", "--shards=8", "--nodes", all)
 	return nodes, doors
 }
 

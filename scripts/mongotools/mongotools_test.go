@@ -68,7 +68,7 @@ func documents() []bson.D {
 // start starts idb dev. It answers the variable with which commands find it, and where
 // MongoDB's clients do.
 func start(t *testing.T) (address, uri string) {
-	dev := exec.Command(binary, "dev", "--port", "0")
+	dev := exec.Command(binary, "dev", "--shards=3", "--port", "0")
 	out := must(dev.StdoutPipe())
 	dev.Stderr = dev.Stdout
 	if err := dev.Start(); err != nil {

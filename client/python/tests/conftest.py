@@ -21,7 +21,7 @@ class Node:
 
     def __init__(self, directory, *flags):
         self.env = {name: value for name, value in os.environ.items() if not name.startswith("IDB_")}
-        command = [BINARY, "dev", "--port=0", f"--data={directory}", *flags]
+        command = [BINARY, "dev", "--shards=3", "--port=0", f"--data={directory}", *flags]
         self.process = subprocess.Popen(command, env=self.env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         output = ""
         for line in self.process.stdout:

@@ -30,7 +30,7 @@ impl Node {
     fn start(name: &str, flags: &[&str]) -> Self {
         let dir = env::temp_dir().join(format!("idb-rust-{}-{name}", std::process::id()));
         let mut command = idb();
-        command.args(["dev", "--port", "0", "--data"]).arg(dir.join("data")).args(flags);
+        command.args(["dev", "--shards=3", "--port", "0", "--data"]).arg(dir.join("data")).args(flags);
         let mut node = Self { process: command.stderr(Stdio::piped()).spawn().unwrap(), dir, url: String::new() };
         let mut lines = BufReader::new(node.process.stderr.as_mut().unwrap()).lines().map_while(Result::ok);
         let url = lines.find_map(|line| Some(line.split_once("IDB_ADDR=")?.1.trim_matches('\'').to_owned()));

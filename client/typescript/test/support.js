@@ -12,7 +12,7 @@ export const IDB = resolve(process.env.IDB ?? "../../bin/idb");
 /** Starts `idb dev` on free ports. `url` is its native address, and `httpUrl` that of its first HTTP port. */
 export async function startNode(...flags) {
   const directory = mkdtempSync(join(tmpdir(), "idb-test-"));
-  const child = spawn(IDB, ["dev", "--port", "0", "--data", directory, ...flags], {
+  const child = spawn(IDB, ["dev", "--shards=3", "--port", "0", "--data", directory, ...flags], {
     env: {},
     stdio: ["ignore", "pipe", "pipe"],
   });

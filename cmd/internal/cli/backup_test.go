@@ -14,7 +14,7 @@ import (
 // devCluster runs a cluster in this process and answers its address.
 func devCluster(t testing.TB, flags ...string) (db *running, addr string) {
 	t.Helper()
-	db = start(t, append([]string{"dev", "--data", t.TempDir(), "--port", "0"}, flags...)...)
+	db = start(t, append([]string{"dev", "--shards=3", "--data", t.TempDir(), "--port", "0"}, flags...)...)
 	t.Cleanup(func() { db.end(t) }) // before its folder goes
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addr, _ = strings.Cut(db.errOut.String(), "clients connect to ")

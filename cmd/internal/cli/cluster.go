@@ -88,7 +88,8 @@ If it is interrupted, run it again to resume. An existing cluster is reported an
 left unchanged.
 
 The number of partitions must be prime and cannot be changed later. The number of
-shard groups is the number of leaders that share the writes. --nodes takes client
+shard groups is the number of leaders that share the writes. Without --shards, a
+small cluster begins with one and adds more as it grows. --nodes takes client
 addresses. For --leaders, see idb cluster leaders --help.
 
 Examples:
@@ -97,7 +98,7 @@ Examples:
   idb cluster init --nodes h1:7400,h2:7400,h3:7400 --leaders together`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "nodes", Usage: "`HOST:PORT,...`: client addresses of all nodes"},
-			&cli.UintFlag{Name: "shards", Usage: "`N`: number of shard groups", Value: 8},
+			&cli.UintFlag{Name: "shards", Usage: "`N`: fixed number of shard groups", DefaultText: "automatic"},
 			&cli.UintFlag{Name: "replicas", Usage: "`N`: replicas per shard group", DefaultText: "3, or the number of nodes if fewer"},
 			&cli.UintFlag{Name: "partitions", Usage: "`PRIME`: number of partitions", Value: 271},
 			&cli.StringFlag{Name: "leaders", Usage: "`POLICY`: leader placement, spread or together", Value: client.LeadersSpread.String()},
@@ -108,12 +109,18 @@ Examples:
 	}
 }
 
+// olderDefaultShards is for nodes of a version without an automatic number of shard groups.
+const olderDefaultShards = 8
+
 func (a *app) clusterInitAction(c *cli.Context) error {
 	nodes, err := addressList(c.String("nodes"))
 	if err != nil {
 		return exit.Usagef("idb cluster init: --nodes: %w", err)
 	}
 	req := client.InitRequest{Nodes: nodes, Shards: uint32(c.Uint("shards")), Replicas: uint32(c.Uint("replicas")), Partitions: uint32(c.Uint("partitions"))}
+	if c.IsSet("shards") && req.Shards == 0 {
+		return exit.Usagef("idb cluster init: --shards 0: use 1 to %d, or omit it for an automatic number", placement.MaxShards)
+	}
 	if !c.IsSet("replicas") {
 		req.Replicas = uint32(min(3, len(nodes)))
 	}
@@ -134,6 +141,12 @@ func (a *app) clusterInitAction(c *cli.Context) error {
 		return err
 	}
 	defer db.Close()
+	if req.Shards == 0 {
+		status, err := db.NodeStatus(ctx) // after an error, the init itself says what is wrong
+		if err == nil && placement.Level(status.Node.Level) < placement.Level5 {
+			req.Shards = olderDefaultShards
+		}
+	}
 	reply, err := db.InitCluster(ctx, req)
 	if err != nil {
 		return err

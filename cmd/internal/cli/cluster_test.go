@@ -49,7 +49,7 @@ func TestLifeOfThreeNodes(t *testing.T) {
 			t.Fatalf("%v: exit code %d, %s%s", args, code, out, errOut)
 		}
 	}
-	must("cluster", "init", "--nodes", addrs)
+	must("cluster", "init", "--shards=8", "--nodes", addrs)
 	must("cluster", "status", "--check", "--wait", "30s")
 	must("put", "users", "ada", `{"name":"Ada"}`)
 	for i, n := range nodes[:2] {

@@ -16,7 +16,7 @@ func TestExportOutlastsRestart(t *testing.T) {
 	const documents = 5000
 	dir, port := t.TempDir(), strconv.Itoa(freePorts(t, 3))
 	run := func() *running {
-		db := start(t, "dev", "--data", dir, "--port", port)
+		db := start(t, "dev", "--shards=3", "--data", dir, "--port", port)
 		db.waitFor(t, "Ctrl-C ends it")
 		return db
 	}

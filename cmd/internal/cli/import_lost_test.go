@@ -15,7 +15,7 @@ func TestImportLosesCluster(t *testing.T) {
 		t.Skip("waits for a timeout")
 	}
 	t.Parallel()
-	db := start(t, "dev", "--data", t.TempDir(), "--port", "0")
+	db := start(t, "dev", "--shards=3", "--data", t.TempDir(), "--port", "0")
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addr, _ := strings.Cut(db.errOut.String(), "clients connect to ")
 	addr, _, _ = strings.Cut(addr, "\n")

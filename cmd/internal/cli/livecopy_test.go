@@ -26,7 +26,7 @@ import (
 // devWithMongo starts idb dev. It answers the addresses for idb's clients and for MongoDB's.
 func devWithMongo(t testing.TB) (addr, uri string) {
 	t.Helper()
-	dev := start(t, "dev", "--data", t.TempDir(), "--port", "0")
+	dev := start(t, "dev", "--shards=3", "--data", t.TempDir(), "--port", "0")
 	dev.waitFor(t, "Ctrl-C ends it")
 	said := dev.errOut.String()
 	_, addr, _ = strings.Cut(said, "clients connect to ")

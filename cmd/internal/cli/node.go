@@ -137,6 +137,9 @@ func (a *app) shutdown(s stopper) error {
 	}
 }
 
+// maxDevShards bounds the shard groups of one process.
+const maxDevShards = 64
+
 func (a *app) dev(c *cli.Context) (err error) {
 	s, err := a.settings(c, true)
 	if err != nil {
@@ -148,6 +151,9 @@ func (a *app) dev(c *cli.Context) (err error) {
 	}
 	if port < 0 || port > 65535-23 {
 		return exit.Usagef("idb dev: --port %d: choose 1 to %d, or 0 for ports that are free", port, 65535-23)
+	}
+	if shards := c.Int("shards"); c.IsSet("shards") && (shards < 1 || shards > maxDevShards) {
+		return exit.Usagef("idb dev: --shards %d: choose 1 to %d", shards, maxDevShards)
 	}
 	regions, err := devRegionNames(c)
 	if err != nil {
@@ -168,6 +174,7 @@ func (a *app) dev(c *cli.Context) (err error) {
 	log, recent := a.newLogger(s.logLevel, s.logJSON)
 	s.RecentLog = recent.Bytes
 	cfg := node.DevConfig{Dir: dir, Nodes: nodes, Port: port, Node: s.Config, Secure: c.Bool("secure")}
+	cfg.Shards, cfg.AutoGroups = c.Int("shards"), !c.IsSet("shards")
 	if regions != nil {
 		cfg.Nodes = c.Int("nodes") // each region's directory has its own number
 		return a.runDevRegions(c, regions, cfg, log, kept)

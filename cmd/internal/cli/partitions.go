@@ -18,15 +18,25 @@ func (a *app) partitionCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "groups", Usage: "change the number of shard groups",
 		Description: `Adds or removes shard groups while the cluster stays online. It moves the fewest
-partitions needed to distribute them evenly.
+partitions needed to distribute them evenly. --set fixes the number. With --auto,
+the cluster adds groups when its nodes, its size or its writes call for them.
 
 Examples:
+  idb cluster groups --auto
   idb cluster groups --set 12
   idb cluster groups --set 6 --wait 1h`,
-		Flags: clientFlags(&cli.UintFlag{Name: "set", Usage: "`N`: the new number of shard groups", DefaultText: "none"}, wait, outputFlag("text")),
+		Flags: clientFlags(
+			&cli.UintFlag{Name: "set", Usage: "`N`: the new number of shard groups", DefaultText: "none"},
+			&cli.BoolFlag{Name: "auto", Usage: "let the cluster add shard groups"}, wait, outputFlag("text")),
 		Action: func(c *cli.Context) error {
+			if c.Bool("auto") && c.IsSet("set") {
+				return exit.Usagef("idb cluster groups: --auto and --set cannot be combined")
+			}
+			if c.Bool("auto") {
+				return a.movePartitions(c, client.MembersRequest{Act: client.ActAutoGroups})
+			}
 			if c.Uint("set") == 0 {
-				return exit.Usagef("idb cluster groups: expected --set with a positive number, and no arguments")
+				return exit.Usagef("idb cluster groups: expected --set with a positive number, or --auto")
 			}
 			return a.movePartitions(c, client.MembersRequest{Act: client.ActGroups, Group: uint32(c.Uint("set"))})
 		},

@@ -158,7 +158,7 @@ func TestSession(t *testing.T) {
 	dir := t.TempDir()
 	var env []string
 	open := func() *running {
-		db := start(t, "dev", "--data", dir, "--port", "0")
+		db := start(t, "dev", "--shards=3", "--data", dir, "--port", "0")
 		db.waitFor(t, "Ctrl-C ends it")
 		_, addr, _ := strings.Cut(db.errOut.String(), "clients connect to ")
 		addr, _, _ = strings.Cut(addr, "\n")
@@ -409,7 +409,7 @@ func TestSession(t *testing.T) {
 // interrupted and run again, and a node that is asked alone.
 func TestThreeNodes(t *testing.T) {
 	t.Parallel()
-	db := start(t, "dev", "--nodes", "3", "--port", "0", "--data", t.TempDir())
+	db := start(t, "dev", "--shards=3", "--nodes", "3", "--port", "0", "--data", t.TempDir())
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addrs, _ := strings.Cut(db.errOut.String(), "IDB_ADDR=")
 	addrs, _, _ = strings.Cut(addrs, "\n")

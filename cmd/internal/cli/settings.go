@@ -324,6 +324,7 @@ func devFlags() []cli.Flag {
 	own := []cli.Flag{
 		&cli.StringFlag{Name: "data", Usage: "`DIR`: data directory", DefaultText: "temporary"},
 		&cli.IntFlag{Name: "nodes", Usage: "`N`: number of nodes, 1 or 3", DefaultText: "1, or the number already in DIR"},
+		&cli.IntFlag{Name: "shards", Usage: "`N`: fixed number of shard groups", DefaultText: "automatic"},
 		&cli.IntFlag{Name: "port", Usage: "`PORT`: first port (peer +1, HTTP +2, next node +10); 0 picks free ports", Value: 7400},
 		&cli.StringFlag{Name: "regions", Usage: "`NAME,...`: run a linked cluster for each, 100 ports apart"},
 		&cli.DurationFlag{Name: "delay", Usage: "`DURATION`: simulated round trip between regions", Value: 100 * time.Millisecond},

@@ -67,7 +67,7 @@ func TestShellReadsLines(t *testing.T) {
 // A shell runs commands line by line, and a transaction among them.
 func TestShell(t *testing.T) {
 	t.Parallel()
-	db := start(t, "dev", "--data", t.TempDir(), "--port", "0")
+	db := start(t, "dev", "--shards=3", "--data", t.TempDir(), "--port", "0")
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addr, _ := strings.Cut(db.errOut.String(), "clients connect to ")
 	addr, _, _ = strings.Cut(addr, "\n")

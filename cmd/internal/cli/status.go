@@ -21,6 +21,7 @@ type statusView struct {
 	Catalog     uint64          `json:"catalog"`
 	Leaders     api.Leaders     `json:"leaders"` // where they should be
 	Partitions  int             `json:"partitions"`
+	AutoGroups  bool            `json:"autoGroups,omitempty"` // the cluster adds shard groups when it needs them
 	Collections int             `json:"collections"`
 	Documents   uint64          `json:"documents"`
 	Nodes       []nodeView      `json:"nodes"`
@@ -66,7 +67,8 @@ func newStatusView(s api.ClusterStatus) statusView {
 	v := statusView{
 		ClusterID: s.Topology.ClusterID, Epoch: s.Topology.Epoch, Catalog: s.Topology.Catalog,
 		Leaders: s.Topology.Leaders, Partitions: len(s.Topology.Owners), Collections: c.Collections, Documents: c.Documents,
-		Nodes: []nodeView{}, Groups: c.Groups, Settings: &s.Topology.Settings, LongReads: newLeaseViews(s), Balance: newBalanceView(s),
+		AutoGroups: s.Topology.AutoGroups,
+		Nodes:      []nodeView{}, Groups: c.Groups, Settings: &s.Topology.Settings, LongReads: newLeaseViews(s), Balance: newBalanceView(s),
 		Problems: []string{}, Upgrade: newLevelView(s), Regions: c.Regions, health: c,
 	}
 	for _, p := range c.Problems {

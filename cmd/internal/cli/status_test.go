@@ -131,7 +131,7 @@ func TestStatusBeforeInit(t *testing.T) {
 			t.Errorf("%v: %v: %s", args, err, out)
 		}
 	}
-	if code, _, errOut := runCLI(t, "", env, "cluster", "init", "--nodes", at(0)); code != exit.OK {
+	if code, _, errOut := runCLI(t, "", env, "cluster", "init", "--shards=8", "--nodes", at(0)); code != exit.OK {
 		t.Fatalf("cluster init: exit code %d, %s", code, errOut)
 	}
 	if code, out, errOut := runCLI(t, "", env, "cluster", "status", "--wait", "20s", "--check"); code != exit.OK || !strings.HasPrefix(out, "cluster ") {

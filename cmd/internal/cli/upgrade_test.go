@@ -13,7 +13,7 @@ import (
 func TestUpgradeCheck(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	db := start(t, "dev", "--data", dir, "--port", "0")
+	db := start(t, "dev", "--shards=3", "--data", dir, "--port", "0")
 	t.Cleanup(func() { db.end(t) })
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addr, _ := strings.Cut(db.errOut.String(), "clients connect to ")

@@ -17,7 +17,7 @@ import (
 // behind, interrupted or not, and it finds and removes what others have left.
 func TestVerify(t *testing.T) {
 	t.Parallel()
-	db := start(t, "dev", "--data", t.TempDir(), "--port", "0")
+	db := start(t, "dev", "--shards=3", "--data", t.TempDir(), "--port", "0")
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addr, _ := strings.Cut(db.errOut.String(), "clients connect to ")
 	addr, _, _ = strings.Cut(addr, "\n")

@@ -40,9 +40,11 @@ func (b *balancing) said(v *placement.View) api.BalancerInfo {
 // balance runs until ctx ends.
 func (n *Node) balance(ctx context.Context) {
 	var b *balance.Balancer // nil: it is not this node's turn
+	var grower *balance.Grower
 	begin := time.Now()
+	wanted := func(v *placement.View) bool { return balance.Wanted(v) || v.Ready && v.AutoGroups }
 	for range router.Every(ctx, balance.New(n.cfg.Balance).Every()) {
-		v, err := n.places.WaitFor(ctx, balance.Wanted)
+		v, err := n.places.WaitFor(ctx, wanted)
 		if err != nil {
 			return
 		}
@@ -51,19 +53,35 @@ func (n *Node) balance(ctx context.Context) {
 			n.balancing.say(api.BalancerInfo{})
 		} else {
 			if b == nil {
-				b = balance.New(n.cfg.Balance)
+				b, grower = balance.New(n.cfg.Balance), balance.NewGrower(n.cfg.Balance)
 				n.recall(ctx, v, b)
 			}
-			n.rebalance(ctx, b, time.Since(begin))
+			now := time.Unix(0, 0).Add(time.Since(begin)) // it goes on while a wall clock jumps
+			reports := n.reports(ctx)
+			n.grow(ctx, grower, now, reports)
+			n.rebalance(ctx, b, now, reports)
 		}
 	}
 }
 
-// rebalance is one step. now is the time since some moment: it goes on while a wall clock jumps.
-func (n *Node) rebalance(ctx context.Context, b *balance.Balancer, now time.Duration) {
-	reports := n.reports(ctx)
+// grow adds shard groups if the cluster needs them.
+func (n *Node) grow(ctx context.Context, g *balance.Grower, now time.Time, reports []*balance.Report) {
+	command, reason := g.Step(now, n.places.View(), reports)
+	if command == nil {
+		return
+	}
+	if err := router.Propose(ctx, n.places, *command); err != nil {
+		n.log.Debug("no shard groups were added", "error", err)
+		return
+	}
+	plan := &command.Grow.Plan
+	n.log.Info("shard groups added", "groups", len(plan.New), "because", reason, "partitions", len(plan.Moves))
+}
+
+// rebalance is one step of the balancer.
+func (n *Node) rebalance(ctx context.Context, b *balance.Balancer, now time.Time, reports []*balance.Report) {
 	clock := n.clocks.agreed.Now()
-	command, info := b.Step(time.Unix(0, 0).Add(now), clock, n.places.View(), reports)
+	command, info := b.Step(now, clock, n.places.View(), reports)
 	n.balancing.say(info)
 	if name, record := b.Hours.Record(); record != nil {
 		n.keepHour(ctx, name, record)

@@ -31,6 +31,8 @@ type DevConfig struct {
 	Port int
 	// Shards is how many shard groups to form. Zero means 3.
 	Shards int
+	// AutoGroups forms one shard group instead, and lets the cluster add more.
+	AutoGroups bool
 	// Partitions is a prime. Zero means 271.
 	Partitions int
 	// Node is what every node starts from; its ID, directory and addresses are
@@ -88,7 +90,11 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 	if cfg.Nodes, err = DevNodes(cfg.Dir, cfg.Nodes); err != nil {
 		return nil, err
 	}
+	wantedShards := cfg.Shards
 	cfg.Shards = cmp.Or(cfg.Shards, 3)
+	if cfg.AutoGroups {
+		cfg.Shards = 0
+	}
 	cfg.Partitions = cmp.Or(cfg.Partitions, 271)
 	d := &Dev{fatal: make(chan error, 1), done: make(chan struct{})}
 	defer func() {
@@ -154,6 +160,9 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 		if err != nil && !(errors.As(err, &refusal) && refusal.Code == api.CodeClusterExists) {
 			return nil, err
 		}
+	}
+	if has := len(d.nodes[0].places.View().Groups); wantedShards != 0 && has != 0 && has != wantedShards {
+		return nil, fmt.Errorf("data directory %s has %d shard groups, not %d (omit --shards, and use idb cluster groups)", cfg.Dir, has, wantedShards)
 	}
 	if err := d.awaitReady(ctx); err != nil || !cfg.Secure {
 		return d, err

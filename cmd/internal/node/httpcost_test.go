@@ -152,7 +152,7 @@ func startDevProcess(t testing.TB, nodes string, flags ...string) string {
 			t.Fatalf("%v\n%s", err, out)
 		}
 	}
-	cmd := exec.Command(program, append([]string{"dev", "--nodes", nodes, "--port", "0", "--data", t.TempDir()}, flags...)...)
+	cmd := exec.Command(program, append([]string{"dev", "--shards=3", "--nodes", nodes, "--port", "0", "--data", t.TempDir()}, flags...)...)
 	out, in, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

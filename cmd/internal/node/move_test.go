@@ -9,14 +9,77 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/placement/balance"
 )
 
-// Partitions move to and fro while clients count up, read what they have written, change two
-// documents in a transaction, and query by an index. No client is told of it, and nothing is lost
-// or doubled.
+// Partitions move to and fro under load.
 func TestMovesUnderLoad(t *testing.T) {
 	t.Parallel()
-	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 3, Shards: 2}, nil)
+	underLoad(t, DevConfig{Nodes: 3, Shards: 2}, func(ctx context.Context, db *client.DB) {
+		change := func(req client.MembersRequest) {
+			t.Helper()
+			reply, err := db.ChangeMembers(ctx, req)
+			if err != nil {
+				t.Fatalf("%s: %v", req.Act, err)
+			}
+			for {
+				top, err := db.Topology(ctx)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if top.Catalog >= reply.Topology.Catalog && len(top.Moves) == 0 {
+					return
+				}
+				if !pauseFor(ctx, 5*time.Millisecond) {
+					t.Fatalf("partitions never come to rest: %+v", top.Moves)
+				}
+			}
+		}
+		top, err := db.Topology(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all := make([]uint32, len(top.Owners))
+		for i := range all {
+			all[i] = uint32(i)
+		}
+		some := all[:12]
+		change(client.MembersRequest{Act: client.ActMove, Partitions: some, Group: 1})
+		change(client.MembersRequest{Act: client.ActMove, Partitions: some, Group: 2})
+	})
+}
+
+// A cluster that begins with one shard group adds more by itself under load, until an operator fixes their number.
+func TestGrowthUnderLoad(t *testing.T) {
+	t.Parallel()
+	cfg := DevConfig{Nodes: 3, AutoGroups: true, Partitions: 11}
+	cfg.Node.Balance = balance.Options{Every: 50 * time.Millisecond, Window: 200 * time.Millisecond, GroupBytes: 500}
+	underLoad(t, cfg, func(ctx context.Context, db *client.DB) {
+		var top *client.Topology
+		for top == nil || len(top.Groups) == 1 || len(top.Moves) > 0 {
+			if !pauseFor(ctx, 5*time.Millisecond) {
+				t.Fatalf("the cluster has not grown: %+v", top)
+			}
+			var err error
+			if top, err = db.Topology(ctx); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if !top.AutoGroups || len(top.Groups) != 2 {
+			t.Fatalf("%d groups, automatic: %v", len(top.Groups), top.AutoGroups)
+		}
+		reply, err := db.ChangeMembers(ctx, client.MembersRequest{Act: client.ActGroups, Group: 2})
+		if err != nil || reply.Topology.AutoGroups {
+			t.Errorf("the number is not fixed: %+v, %v", reply, err)
+		}
+	})
+}
+
+// underLoad runs disturb while clients count up, read what they have written, change two documents in a
+// transaction, and query by an index. No client is told of it, and nothing is lost or doubled.
+func underLoad(t *testing.T, cfg DevConfig, disturb func(context.Context, *client.DB)) {
+	cfg.Dir = t.TempDir()
+	d, err := StartDev(t.Context(), cfg, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,36 +160,7 @@ func TestMovesUnderLoad(t *testing.T) {
 		})
 	}
 
-	change := func(req client.MembersRequest) {
-		t.Helper()
-		reply, err := db.ChangeMembers(ctx, req)
-		if err != nil {
-			t.Fatalf("%s: %v", req.Act, err)
-		}
-		for {
-			top, err := db.Topology(ctx)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if top.Catalog >= reply.Topology.Catalog && len(top.Moves) == 0 {
-				return
-			}
-			if !pauseFor(ctx, 5*time.Millisecond) {
-				t.Fatalf("partitions never come to rest: %+v", top.Moves)
-			}
-		}
-	}
-	top, err := db.Topology(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	all := make([]uint32, len(top.Owners))
-	for i := range all {
-		all[i] = uint32(i)
-	}
-	some := all[:12]
-	change(client.MembersRequest{Act: client.ActMove, Partitions: some, Group: 1})
-	change(client.MembersRequest{Act: client.ActMove, Partitions: some, Group: 2})
+	disturb(ctx, db)
 	close(stop)
 	clients.Wait()
 	t.Logf("%v updates, the longest round of a client took %v", did, longest)

@@ -13,12 +13,24 @@ import (
 
 // Spec is what a cluster is formed with.
 type Spec struct {
-	Shards     uint32 `json:"shards"`
+	Shards     uint32 `json:"shards"` // 0: automatic
 	Replicas   uint32 `json:"replicas"`
 	Partitions uint32 `json:"partitions"`
 	// Leaders is by its word, and left out when they are spread: such an
 	// identity is of format 1.
 	Leaders api.Leaders `json:"leaders,omitempty"`
+}
+
+// groups is how many shard groups a cluster of so many nodes begins with.
+func (s Spec) groups(nodes int) int {
+	if s.Shards != 0 {
+		return int(s.Shards)
+	}
+	return max(1, min(placement.GroupsForNodes(nodes, int(s.Replicas)), int(s.Partitions)))
+}
+
+func (s Spec) check(nodes int) error {
+	return placement.CheckSpec(nodes, s.groups(nodes), int(s.Replicas), int(s.Partitions))
 }
 
 // Member is a node as it was when the cluster was formed.
@@ -173,7 +185,7 @@ func (id *Identity) check() error {
 	if len(id.Joined) > 0 {
 		return nil
 	}
-	return placement.CheckSpec(len(id.Members), int(id.Spec.Shards), int(id.Spec.Replicas), int(id.Spec.Partitions))
+	return id.Spec.check(len(id.Members))
 }
 
 // same says that two identities are of one formation.
@@ -187,8 +199,12 @@ func (id *Identity) describe() string {
 	for i, m := range id.Members {
 		names[i] = string(m.ID)
 	}
-	text := fmt.Sprintf("nodes %s, %d shard groups, %d replicas, %d partitions",
-		strings.Join(names, " "), id.Spec.Shards, id.Spec.Replicas, id.Spec.Partitions)
+	groups := fmt.Sprint(id.Spec.Shards)
+	if id.Spec.Shards == 0 {
+		groups = "automatic"
+	}
+	text := fmt.Sprintf("nodes %s, %s shard groups, %d replicas, %d partitions",
+		strings.Join(names, " "), groups, id.Spec.Replicas, id.Spec.Partitions)
 	if id.Spec.Leaders != api.LeadersSpread {
 		text += ", leaders " + id.Spec.Leaders.String()
 	}

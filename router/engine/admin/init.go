@@ -95,7 +95,7 @@ func (in *Initialiser) Init(ctx context.Context, req *api.ClusterInitRequest) (*
 	if spec.Leaders == api.LeadersAuto {
 		return nil, api.Refuse(api.CodeBadClusterRequest, "a new cluster has no load that its leaders could follow (form it with spread leaders, then: idb cluster leaders auto)")
 	}
-	if err := placement.CheckSpec(len(req.Nodes), int(spec.Shards), int(spec.Replicas), int(spec.Partitions)); err != nil {
+	if err := spec.check(len(req.Nodes)); err != nil {
 		return nil, api.Refuse(api.CodeBadClusterRequest, "%v", err)
 	}
 	nodes, clusterID, working, err := in.survey(ctx, req.Nodes)
@@ -119,6 +119,12 @@ func (in *Initialiser) Init(ctx context.Context, req *api.ClusterInitRequest) (*
 	}
 	if err := in.form(ctx, nodes, id); err != nil {
 		return nil, err
+	}
+	if id.Spec.Shards == 0 {
+		auto := &placement.SetAutoGroups{Request: api.RequestID{Time: 1}, On: true}
+		if err := router.Propose(ctx, in.opts.Placement, placement.Command{SetAutoGroups: auto}); err != nil {
+			return nil, err
+		}
 	}
 	if err := in.await(ctx, req.Nodes, id); err != nil {
 		return nil, err
@@ -306,7 +312,7 @@ func (in *Initialiser) adoptError(n placement.Node, err error) error {
 // form proposes the first map. It is computed again if it has to be repeated;
 // the first to be applied stays.
 func (in *Initialiser) form(ctx context.Context, nodes []placement.Node, id *Identity) error {
-	groups, err := placement.PlanGroups(nodes, int(id.Spec.Shards), int(id.Spec.Replicas), id.Spec.Leaders)
+	groups, err := placement.PlanGroups(nodes, id.Spec.groups(len(nodes)), int(id.Spec.Replicas), id.Spec.Leaders)
 	if err != nil {
 		return api.Refuse(api.CodeBadClusterRequest, "%v", err)
 	}

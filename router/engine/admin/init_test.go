@@ -381,6 +381,19 @@ func TestInitTwice(t *testing.T) {
 }
 
 // What cannot be a cluster is refused before anything is changed.
+// Without a number of shard groups, a cluster begins with as few as its nodes need.
+func TestInitAutomatic(t *testing.T) {
+	for nodes, groups := range map[int]int{3: 1, 5: 5} {
+		w := newWorld(nodes)
+		req := w.request()
+		req.Shards = 0
+		reply, err := w.initialise(t, "n1", 0, false, req)
+		if err != nil || len(reply.Topology.Groups) != groups || !reply.Topology.AutoGroups {
+			t.Errorf("%d nodes: %+v, %v", nodes, reply, err)
+		}
+	}
+}
+
 func TestInitRefusals(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -389,7 +402,7 @@ func TestInitRefusals(t *testing.T) {
 		text   string
 	}{
 		{"too many replicas", func(_ *world, r *api.ClusterInitRequest) { r.Replicas = 4 }, api.CodeBadClusterRequest, "4 replicas were requested but only 3 nodes"},
-		{"no shards", func(_ *world, r *api.ClusterInitRequest) { r.Shards = 0 }, api.CodeBadClusterRequest, "use 1 to 1024"},
+		{"too many shards", func(_ *world, r *api.ClusterInitRequest) { r.Shards = 1025 }, api.CodeBadClusterRequest, "use 1 to 1024"},
 		{"no prime", func(_ *world, r *api.ClusterInitRequest) { r.Partitions = 30 }, api.CodeBadClusterRequest, "29 is one"},
 		{"too few partitions", func(_ *world, r *api.ClusterInitRequest) { r.Shards = 40 }, api.CodeBadClusterRequest, "ask for at least 41"},
 		{"no nodes", func(_ *world, r *api.ClusterInitRequest) { r.Nodes = nil }, api.CodeBadClusterRequest, "no nodes"},

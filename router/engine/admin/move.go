@@ -81,13 +81,42 @@ func (o *Operator) resize(ctx context.Context, v *placement.View, req *api.Membe
 	if err := stranded(up, plan.New); err != nil {
 		return nil, err
 	}
-	if len(plan.New)+len(plan.Gone)+len(plan.Moves) == 0 {
+	unchanged := len(plan.New)+len(plan.Gone)+len(plan.Moves) == 0
+	if unchanged && !v.AutoGroups {
 		return &api.MembersReply{Text: fmt.Sprintf("there are %d shard groups, nothing was done", len(v.Groups)), Topology: v.Topology()}, nil
+	}
+	if unchanged {
+		if err := o.fixGroups(ctx, req); err != nil {
+			return nil, err
+		}
+		text := fmt.Sprintf("the number of shard groups is now fixed at %d", len(v.Groups))
+		return &api.MembersReply{Text: text, Topology: o.opts.Placement.View().Topology()}, nil
 	}
 	plan.Request = req.RequestID
 	if err := router.Propose(ctx, o.opts.Placement, placement.Command{SetGroups: plan}); err != nil {
 		return nil, err
 	}
+	if v.AutoGroups { // only now, so that a refused request changes nothing
+		if err := o.fixGroups(ctx, req); err != nil {
+			return nil, err
+		}
+	}
 	text := fmt.Sprintf("from %d to %d shard groups: %s, of %d", len(v.Groups), req.Group, partitions(len(plan.Moves)), v.Partitions())
 	return &api.MembersReply{Text: text, Topology: o.opts.Placement.View().Topology()}, nil
+}
+
+// fixGroups ends the automatic number of shard groups, as a step of a request.
+func (o *Operator) fixGroups(ctx context.Context, req *api.MembersRequest) error {
+	step := &placement.SetAutoGroups{Request: req.RequestID}
+	step.Request.Random[0]++
+	return router.Propose(ctx, o.opts.Placement, placement.Command{SetAutoGroups: step})
+}
+
+// autoGroups has the cluster add shard groups when it needs them.
+func (o *Operator) autoGroups(ctx context.Context, req *api.MembersRequest) (*api.MembersReply, error) {
+	auto := &placement.SetAutoGroups{Request: req.RequestID, On: true}
+	if err := router.Propose(ctx, o.opts.Placement, placement.Command{SetAutoGroups: auto}); err != nil {
+		return nil, err
+	}
+	return &api.MembersReply{Text: "the cluster now adds shard groups when it needs them", Topology: o.opts.Placement.View().Topology()}, nil
 }

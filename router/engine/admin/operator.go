@@ -46,6 +46,8 @@ func (o *Operator) Members(ctx context.Context, req *api.MembersRequest) (*api.M
 			return o.move(ctx, v, req)
 		case api.ActGroups:
 			return o.resize(ctx, v, req)
+		case api.ActAutoGroups:
+			return o.autoGroups(ctx, req)
 		case api.ActBalance:
 			return o.balance(ctx, req)
 		case api.ActFinalize:
@@ -218,7 +220,12 @@ func (o *Operator) add(v *placement.View, nodes []placement.NodeID) (*placement.
 	if err != nil {
 		return nil, "", api.Refuse(api.CodeBadClusterRequest, "%v", err)
 	}
-	return plan, fmt.Sprintf("%s: added to the cluster; %s copied there", names(nodes), moves(v, plan)), nil
+	text := fmt.Sprintf("%s: added to the cluster; %s copied there", names(nodes), moves(v, plan))
+	usable := len(v.Nodes) + len(admit) - len(drained)
+	if groups := placement.GroupsForNodes(usable, len(plan.Groups[0].Replicas)); v.AutoGroups && groups > len(v.Groups) {
+		text += fmt.Sprintf("; the cluster then grows to %d shard groups", groups)
+	}
+	return plan, text, nil
 }
 
 func (o *Operator) drain(ctx context.Context, v *placement.View, nodes []placement.NodeID, remove bool) (*placement.Arrange, string, error) {

@@ -987,6 +987,7 @@ class Topology:
     moves: list[MoveInfo] = dataclasses.field(default_factory=list)
     balance: BalanceInfo = dataclasses.field(default_factory=lambda: BalanceInfo())
     leader_region: str = ""
+    auto_groups: bool = False
 
 
 @dataclasses.dataclass(slots=True)
@@ -1350,7 +1351,7 @@ LAYOUTS: dict[type[Any], str] = {
     Settings: "bool uint64 uint32 uint64 uint64 UserLimits? uint32? uint8? UserQuotas?",
     StageRun: "uint32 string bool uint64 uint64 uint64 uint64 uint64 string []IndexUse",
     StreamAppend: "string uint64 bool []NewEvent",
-    Topology: "string uint64 uint64 []uint32 []GroupInfo []NodeInfo []CollectionInfo Settings uint32 uint32 []ReplicaInfo []NodeInfo []string []string []RecoveryInfo CopiesInfo []MoveInfo BalanceInfo string?",
+    Topology: "string uint64 uint64 []uint32 []GroupInfo []NodeInfo []CollectionInfo Settings uint32 uint32 []ReplicaInfo []NodeInfo []string []string []RecoveryInfo CopiesInfo []MoveInfo BalanceInfo string? bool?",
     TopologyRequest: "uint64 uint64 uint32 bool",
     TxnSearch: "uint32 uint8 uint32 bytes bytes uint64",
     Unique: "[]string",

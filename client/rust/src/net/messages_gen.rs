@@ -110,7 +110,7 @@ messages! {
     Settings { explicit_collections: bool, retention_seconds: u64, open_ports: u32, audit_seconds: u64, audit_bytes: u64 } [limits: UserLimits, audit_all: u32, order: u8, quotas: UserQuotas]
     StageRun { depth: u32, stage: String, shards: bool, r#in: u64, out: u64, bytes: u64, micros: u64, spilled: u64, how: String, uses: Vec<IndexUse> } []
     StreamAppend { stream: String, expected: u64, any_version: bool, events: Vec<NewEvent> } []
-    Topology { cluster_id: String, epoch: u64, catalog: u64, owners: Vec<u32>, groups: Vec<GroupInfo>, nodes: Vec<NodeInfo>, collections: Vec<CollectionInfo>, settings: Settings, leaders: u32, level: u32, replicas: Vec<ReplicaInfo>, waiting: Vec<NodeInfo>, drained: Vec<String>, removed: Vec<String>, recoveries: Vec<RecoveryInfo>, copies: CopiesInfo, moves: Vec<MoveInfo>, balance: BalanceInfo } [leader_region: String]
+    Topology { cluster_id: String, epoch: u64, catalog: u64, owners: Vec<u32>, groups: Vec<GroupInfo>, nodes: Vec<NodeInfo>, collections: Vec<CollectionInfo>, settings: Settings, leaders: u32, level: u32, replicas: Vec<ReplicaInfo>, waiting: Vec<NodeInfo>, drained: Vec<String>, removed: Vec<String>, recoveries: Vec<RecoveryInfo>, copies: CopiesInfo, moves: Vec<MoveInfo>, balance: BalanceInfo } [leader_region: String, auto_groups: bool]
     TopologyRequest { have_epoch: u64, have_catalog: u64, wait_millis: u32, fresh: bool } []
     TxnSearch { index: u32, traits: u8, partition: u32, from: Box<[u8]>, to: Box<[u8]>, at: u64 } []
     Unique { fields: Vec<String> } []

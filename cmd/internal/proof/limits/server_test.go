@@ -78,7 +78,7 @@ func (s *server) start() {
 		s.t.Fatal(err)
 	}
 	defer log.Close()
-	cmd := exec.Command(s.binary, "dev", "--data", filepath.Join(s.dir, "data"), "--port", strconv.Itoa(s.port), "--read-cache", readCache)
+	cmd := exec.Command(s.binary, "dev", "--shards=3", "--data", filepath.Join(s.dir, "data"), "--port", strconv.Itoa(s.port), "--read-cache", readCache)
 	cmd.Env, cmd.Stdout, cmd.Stderr = s.environment(), log, log
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)

@@ -83,6 +83,7 @@ var verbs = map[string]verb{
 	"copy":            {0, []string{"every"}, "an operator has the cluster copy itself by a schedule", scheduleCopies},
 
 	"set groups":      {0, []string{"to"}, "an operator changes the number of shard groups", setGroups},
+	"grow groups":     {0, nil, "an operator lets the cluster add shard groups, until it has done so", growGroups},
 	"begin balancing": {0, nil, "an operator switches the balancer on", balance(client.BalanceOn)},
 	"end balancing":   {0, nil, "and off", balance(client.BalanceOff)},
 	"follow load":     {0, nil, "an operator wants leaders to be where the load comes from", place(client.LeadersAuto)},

@@ -36,6 +36,33 @@ func setGroups(x *stage, e *Event, _, _ []*Node) error {
 	return err
 }
 
+// growGroups makes the number of shard groups automatic, waits until the cluster has added some, and fixes it again.
+func growGroups(x *stage, _ *Event, _, _ []*Node) error {
+	x.bg.Go(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), moveWithin)
+		defer cancel()
+		if err := x.grown(ctx); err != nil {
+			x.c.stuck(fmt.Errorf("the cluster did not add shard groups within %v: %w", moveWithin, err))
+		}
+	})
+	return nil
+}
+
+func (x *stage) grown(ctx context.Context) error {
+	if err := x.moved(ctx, client.MembersRequest{Act: client.ActAutoGroups}); err != nil {
+		return err
+	}
+	for ; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
+		v := x.c.newest()
+		if v == nil || v.AutoGroups && len(v.Groups) <= x.c.o.Shards || len(v.Moves) > 0 {
+			continue
+		}
+		x.c.note("the cluster has %d shard groups", len(v.Groups))
+		return x.moved(ctx, client.MembersRequest{Act: client.ActGroups, Group: uint32(len(v.Staying()))})
+	}
+	return ctx.Err()
+}
+
 // balance switches the balancer. Off, it waits until no partition moves any more.
 func balance(to client.Balance) func(*stage, *Event, []*Node, []*Node) error {
 	return func(x *stage, _ *Event, _, _ []*Node) error {
@@ -61,6 +88,7 @@ func balance(to client.Balance) func(*stage, *Event, []*Node, []*Node) error {
 var hasty = balancer.Options{
 	Every: 150 * time.Millisecond, Window: 450 * time.Millisecond, Busy: 2, Documents: 10, Bytes: 1 << 10,
 	Uneven: 0.1, Better: 0.01, Aim: 0.01, MaxMoves: 4, Regret: time.Second, LeadersRest: 400 * time.Millisecond,
+	GroupBytes: 1,
 }
 
 func (x *stage) insistMoves(req client.MembersRequest) {

@@ -271,6 +271,9 @@ func RandomPlan(seed uint64, workloads []string, moves bool) *Plan {
 	if rng.IntN(3) == 0 && !p.has("recover without") {
 		n.restarts()
 	}
+	if moves && p.Shards == 1 && rng.IntN(2) == 0 && !p.has("recover without") {
+		n.add(n.between(100*time.Millisecond, 4*time.Second), "grow groups")
+	}
 	slices.SortStableFunc(p.Events, func(a, b Event) int { return int(a.At - b.At) })
 	return p
 }

@@ -1,0 +1,73 @@
+package placement
+
+import (
+	"github.com/impossibledb/idb/client/api"
+)
+
+// A cluster with State.AutoGroups begins with as few shard groups as its nodes need, and gets more when package
+// balance finds that it needs them. It never gets fewer.
+
+const (
+	kindSetAutoGroups = 140
+	kindGrow          = 141
+
+	// autoGroupsSection is in the record of a state with AutoGroups, and has no fields.
+	autoGroupsSection = 140
+)
+
+// GroupsForNodes is the least number of shard groups that gives all nodes the same number of replicas.
+// While every node has every group, one is enough.
+func GroupsForNodes(nodes, replicas int) int {
+	if nodes <= replicas {
+		return 1
+	}
+	return nodes
+}
+
+// SetAutoGroups sets State.AutoGroups. Under one Request it is done once.
+type SetAutoGroups struct {
+	Request api.RequestID
+	On      bool
+}
+
+func (c *SetAutoGroups) apply(s *State) *Result {
+	if s.AutoGroups != c.On {
+		s.AutoGroups = c.On
+		s.Catalog++
+	}
+	return &Result{}
+}
+
+func (c *SetAutoGroups) fields(f *codec) {
+	f.request(&c.Request)
+	f.bool(&c.On)
+}
+
+func (c *SetAutoGroups) traits() traits {
+	return traits{kind: kindSetAutoGroups, version: accessVersion, level: Level5, request: &c.Request}
+}
+
+func (c *SetAutoGroups) describe(*State) (action, collection, detail string) {
+	detail = "fixed"
+	if c.On {
+		detail = "automatic"
+	}
+	return "change the number of shard groups", "", detail
+}
+
+// Grow adds shard groups, unless an operator has fixed their number since it was planned. A second attempt
+// is refused, because the first one has changed the epoch.
+type Grow struct{ Plan SetGroups }
+
+func (c *Grow) apply(s *State) *Result {
+	if !s.AutoGroups || len(c.Plan.Gone) > 0 {
+		return errPlanAgain()
+	}
+	return c.Plan.apply(s)
+}
+
+func (c *Grow) fields(f *codec) { c.Plan.fields(f) }
+
+func (*Grow) traits() traits { return traits{kind: kindGrow, version: accessVersion, level: Level5} }
+
+func (f *codec) autoGroups(on *bool) { set(f, on, f.section(autoGroupsSection, *on)) }
