@@ -29,6 +29,27 @@ part_orders() {
     MONGOD=$MONGOD scripts/compare/orders.sh
 }
 
+# a blog with the habits of ODMs, on three nodes and on one, beside MongoDB (MONGOD)
+part_posts() {
+    need python3
+    need_mongod
+    MONGOD=$MONGOD WORKLOAD=posts scripts/compare/orders.sh
+    MONGOD=$MONGOD WORKLOAD=posts NODES=1 scripts/compare/orders.sh
+}
+
+# YCSB's workloads A to F, beside MongoDB (MONGOD)
+part_ycsb() {
+    need python3
+    need_mongod
+    MONGOD=$MONGOD WORKLOAD=ycsb scripts/compare/orders.sh
+}
+
+# 500 generated operations, ranked by their time over MongoDB's (MONGOD)
+part_shapes() {
+    need_mongod
+    IDB_TEST_MONGOD=$MONGOD measure scripts/differential Shapes -timeout 1h
+}
+
 # the order database on idb alone, with 200,000 and with 2,000,000 orders
 part_tenfold() {
     need python3

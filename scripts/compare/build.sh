@@ -2,7 +2,7 @@
 # Builds the load program and the databases into bin/ (not committed).
 #
 #   build.sh                       load, idb and etcd
-#   build.sh load idb etcd nats rqlite    some of them (PostgreSQL: apt-get install postgresql)
+#   build.sh load idb etcd nats rqlite ycsb    some of them (PostgreSQL: apt-get install postgresql)
 #
 # WORKDIR keeps binaries and data elsewhere. rqlite's main package cannot be
 # installed by version (replace directives), so it is built from a copy of its
@@ -31,7 +31,16 @@ build() {
       cp -r --no-preserve=mode "$src/." "$W/build/rqlite/src/"
       cd "$W/build/rqlite/src"
       CGO_ENABLED=1 go build -mod=mod -trimpath -o "$W/bin/rqlited" ./cmd/rqlited ;;
-    *) echo "build.sh: unknown target $1 (load, idb, etcd, nats, rqlite)" >&2; return 1 ;;
+    ycsb) # without its other databases, whose clients are many times larger
+      mkdir -p "$W/build/ycsb/src" && cd "$W/build"
+      [ -f go.mod ] || go mod init peers/build
+      src=$(go mod download -json github.com/pingcap/go-ycsb@v1.0.3 | sed -n 's/.*"Dir": "\(.*\)".*/\1/p')
+      cp -r --no-preserve=mode "$src/." "$W/build/ycsb/src/"
+      cd "$W/build/ycsb/src"
+      sed -i '/go-ycsb\/db\//{/db\/mongodb/!d}' cmd/go-ycsb/main.go
+      cp -rT workloads "$W/bin/ycsb-workloads"
+      go build -mod=mod -trimpath -o "$W/bin/ycsb" ./cmd/go-ycsb ;;
+    *) echo "build.sh: unknown target $1 (load, idb, etcd, nats, rqlite, ycsb)" >&2; return 1 ;;
   esac
 }
 

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Compares three idb nodes with a three-member MongoDB replica set, through PyMongo.
+# Compares idb with MongoDB, through MongoDB's drivers.
 #
 #   MONGOD=/path/to/mongod orders.sh
 #
@@ -9,7 +9,10 @@ P=$(cd "$(dirname "$0")" && pwd)
 W=${WORKDIR:-$P}
 if [ -z "${NOBUILD:-}" ]; then
   [ -n "${IDB:-}" ] || "$P/build.sh" idb >&2
-  [ -n "${LOAD:-}" ] || "$P/build.sh" load >&2
+  case ${WORKLOAD:-orders} in
+    orders) [ -n "${LOAD:-}" ] || "$P/build.sh" load >&2 ;;
+    ycsb) "$P/build.sh" ycsb >&2 ;;
+  esac
 fi
 if [ -z "${PYTHON:-}" ]; then
   PYTHON=$W/bin/python/bin/python

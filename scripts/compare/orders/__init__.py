@@ -1,1 +1,1 @@
-"""Compares idb with a MongoDB replica set on an order database. See README.md."""
+"""Compares idb with MongoDB on several workloads. See README.md."""

@@ -10,48 +10,51 @@ from itertools import count
 
 from pymongo.errors import PyMongoError
 
-from . import report
-from .clusters import NODES, Cluster, Idb, MongoDB
-from .data import Data
+from . import posts, report, steps, ycsb
+from .clusters import Cluster, Idb, MongoDB
 from .settings import ComparisonError, Settings, from_environment
-from .steps import STEPS, Kind, Step, Trial
+from .trial import Kind, Step, Trial
 
 IDLE_CORES = 0.15
+WORKLOADS = {"orders": steps.WORKLOAD, "posts": posts.WORKLOAD, "ycsb": ycsb.WORKLOAD}
 
 
 def main() -> int:
     settings = from_environment()
-    steps = {step.name: step for step in STEPS}
-    for name in settings.steps + settings.profile.split():
-        if name not in steps:
-            raise ComparisonError(f"unknown step {name}: the steps are {' '.join(steps)}")
-    chosen = [s for s in STEPS if s.kind is Kind.LOAD or not settings.steps or s.name in settings.steps]
+    if settings.workload not in WORKLOADS:
+        raise ComparisonError(f"unknown workload {settings.workload}: the workloads are {' '.join(WORKLOADS)}")
+    named = {step.name: step for step in WORKLOADS[settings.workload].steps}
+    for name in settings.steps + settings.profile:
+        if name not in named:
+            raise ComparisonError(f"unknown step {name}: the steps are {' '.join(named)}")
+    chosen = [s for s in named.values() if s.kind is Kind.LOAD or not settings.steps or s.name in settings.steps]
 
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # unwinds the stack, which ends the servers
     with ExitStack() as stack:
         clusters: list[Cluster] = [(Idb if peer == "idb" else MongoDB)(settings, stack) for peer in settings.peers]
         for cluster in clusters:
             cluster.start()
-        data = Data(settings.orders)
-        results = [measure(settings, data, clusters, step) for step in chosen]
+        results = [measure(settings, clusters, step) for step in chosen]
         print(describe(settings, clusters), end="\n\n")
-        print(report.table(results, {cluster.name: cluster.resident_mib() for cluster in clusters}), flush=True)
+        resident_mib = {cluster.name: cluster.resident_mib() for cluster in clusters}
+        print(report.table(results, resident_mib, settings.nodes), flush=True)
         for cluster in clusters:
-            if settings.profile and isinstance(cluster, Idb):
-                profile(settings, data, cluster, steps[settings.profile])
+            if isinstance(cluster, Idb):
+                for name in settings.profile:
+                    profile(settings, cluster, named[name])
     return 1 if any(result.failure for result in results) else 0
 
 
-def measure(settings: Settings, data: Data, clusters: list[Cluster], step: Step) -> report.Result:
+def measure(settings: Settings, clusters: list[Cluster], step: Step) -> report.Result:
     """Runs the rounds of a step. The systems alternate in going first, and round 0 is a warm-up."""
     result = report.Result(step)
-    first = 0 if step.kind is Kind.READ else 1
+    first = 0 if step.kind in (Kind.READ, Kind.SMALL_READ) else 1
     last = 1 if step.kind is Kind.LOAD else settings.rounds
     for number in range(first, last + 1):
         answers = []
         for cluster in clusters if number % 2 else clusters[::-1]:
             await_idle(clusters, seconds=10 if number == first else 1)
-            trial = Trial(settings, data, cluster, step.name, number)
+            trial = Trial(settings, cluster, step, number)
             try:
                 answers.append(step.run(trial))
             except PyMongoError as error:
@@ -89,21 +92,22 @@ def difference(a: object, b: object) -> str:
     return f"{a!r} and {b!r}"
 
 
-def profile(settings: Settings, data: Data, idb: Idb, step: Step) -> None:
+def profile(settings: Settings, idb: Idb, step: Step) -> None:
     """Repeats a step while all nodes are profiled. It runs last, so it affects no figure or answer."""
-    paths = {node: idb.directory / f"{step.name}-n{node}.pprof" for node in NODES}
+    paths = {node: idb.directory / f"{step.name}-n{node}.pprof" for node in idb.nodes}
     with ThreadPoolExecutor(len(paths)) as pool:
         profiles = [pool.submit(idb.save_cpu_profile, node, path) for node, path in paths.items()]
         numbers = count(settings.rounds + 1)
         while not all(p.done() for p in profiles):
-            step.run(Trial(settings, data, idb, step.name, next(numbers)))
+            step.run(Trial(settings, idb, step, next(numbers)))
         for p in profiles:
             p.result()
     log(f"go tool pprof -top {idb.directory}/{step.name}-n*.pprof")
 
 
 def describe(settings: Settings, clusters: list[Cluster]) -> str:
-    parts = [f"{settings.orders:,} orders", f"{settings.jobs:,} jobs", f"{settings.cache_mib} MiB of cache per node"]
+    parts = [WORKLOADS[settings.workload].describe(settings), "one node" if settings.nodes == 1 else "three nodes"]
+    parts.append(f"{settings.cache_mib} MiB of cache per node")
     parts += [f"MongoDB {c.client.server_info()['version']}" for c in clusters if isinstance(c, MongoDB)]
     if arguments := settings.init_args + settings.node_args:
         parts.append(f"idb with `{' '.join(arguments)}`")

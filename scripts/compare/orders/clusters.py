@@ -1,4 +1,4 @@
-"""Three-node clusters of idb and MongoDB on the loopback interface. Linux only."""
+"""Clusters of idb and MongoDB with one or three nodes, on the loopback interface. Linux only."""
 
 import ctypes
 import os
@@ -19,7 +19,6 @@ from .data import Document
 from .settings import ComparisonError, Settings
 
 HOST = "127.0.0.1"
-NODES = (1, 2, 3)
 START_SECONDS = 90
 
 
@@ -27,11 +26,13 @@ class Cluster(ABC):
     """The servers of one system and a client. Closing the stack ends them and deletes their data."""
 
     name: str
+    url: str  # with options, so that more can follow
     client: MongoClient[Document]
 
     def __init__(self, settings: Settings, stack: ExitStack) -> None:
         self._settings = settings
         self._stack = stack
+        self.nodes = range(1, settings.nodes + 1)
         self._servers: list[subprocess.Popen[bytes]] = []
         self.directory = settings.workdir / "run" / f"orders-{self.name.lower()}"
 
@@ -62,7 +63,7 @@ class Cluster(ABC):
                 except OSError as error:
                     raise ComparisonError(f"port {port} is in use") from error
         shutil.rmtree(self.directory, ignore_errors=True)
-        for node in NODES:
+        for node in self.nodes:
             data = self.directory / f"data{node}"
             data.mkdir(parents=True)
             self._stack.callback(shutil.rmtree, data)
@@ -73,7 +74,11 @@ class Cluster(ABC):
             self._servers.append(server)
 
     def _connect(self, addresses: list[str], options: str = "") -> MongoClient[Document]:
-        return self._stack.enter_context(MongoClient(f"mongodb://{','.join(addresses)}/?w=majority{options}"))
+        self.url = f"mongodb://{','.join(addresses)}/?w=majority{options}"
+        return self._stack.enter_context(MongoClient(self.url))
+
+    def _addresses(self, base_port: int) -> list[str]:
+        return [f"{HOST}:{base_port + node}" for node in self.nodes]
 
     def _retry(self, attempt: Callable[[], object]) -> None:
         """Repeats a step of the startup until it succeeds."""
@@ -95,14 +100,18 @@ class Cluster(ABC):
 
 
 class MongoDB(Cluster):
-    """A replica set of three members."""
+    """A replica set of three members, or a standalone server that syncs its journal for every write."""
 
     name = "MongoDB"
     PORT = 25600  # plus the node's number
 
     def start(self) -> None:
-        self._launch([self.PORT + node for node in NODES], self._command)
-        addresses = _addresses(self.PORT)
+        self._launch([self.PORT + node for node in self.nodes], self._command)
+        addresses = self._addresses(self.PORT)
+        if len(addresses) == 1:
+            self.client = self._connect(addresses, "&journal=true")
+            self._retry(lambda: self.client.admin.command("ping"))
+            return
         first = self._connect(addresses[:1], "&directConnection=true&serverSelectionTimeoutMS=1000")
         members = [{"_id": i, "host": address} for i, address in enumerate(addresses)]
         self._retry(lambda: first.admin.command("replSetInitiate", {"_id": "orders", "members": members}))
@@ -111,7 +120,7 @@ class MongoDB(Cluster):
         self._retry(self._check_members)
 
     def endpoints(self) -> list[str]:
-        return [self.client.admin.command("hello")["primary"]]
+        return [self.client.admin.command("hello").get("primary", self._addresses(self.PORT)[0])]
 
     def _command(self, node: int, data: Path) -> list[str]:
         return [
@@ -120,7 +129,7 @@ class MongoDB(Cluster):
             f"--bind_ip={HOST}",
             f"--port={self.PORT + node}",
             "--nounixsocket",
-            "--replSet=orders",
+            *(["--replSet=orders"] if len(self.nodes) > 1 else []),
             f"--wiredTigerCacheSizeGB={self._settings.cache_mib / 1024}",
         ]
 
@@ -131,20 +140,20 @@ class MongoDB(Cluster):
 
 
 class Idb(Cluster):
-    """A cluster of three nodes, each of which the driver sees as a mongos."""
+    """A cluster whose nodes the driver sees as mongos routers."""
 
     name = "idb"
     CLIENT_PORT, PEER_PORT, HTTP_PORT, MONGO_PORT = PORTS = (25610, 25620, 25630, 25640)  # plus the node's number
 
     def start(self) -> None:
-        self._launch([port + node for port in self.PORTS for node in NODES], self._command)
-        nodes = ",".join(_addresses(self.CLIENT_PORT))
+        self._launch([port + node for port in self.PORTS for node in self.nodes], self._command)
+        nodes = ",".join(self._addresses(self.CLIENT_PORT))
         self._retry(lambda: self._cli("cluster", "init", "--nodes", nodes, *self._settings.init_args))
         self.client = self._connect(self.endpoints())
         self._retry(lambda: self.client.admin.command("ping"))
 
     def endpoints(self) -> list[str]:
-        return _addresses(self.MONGO_PORT)
+        return self._addresses(self.MONGO_PORT)
 
     def save_cpu_profile(self, node: int, path: Path) -> None:
         """Profiles a node for PROFILE_SECONDS."""
@@ -179,10 +188,6 @@ class Idb(Cluster):
         done = subprocess.run([self._settings.idb, *arguments], capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise ComparisonError(done.stderr.strip())
-
-
-def _addresses(base_port: int) -> list[str]:
-    return [f"{HOST}:{base_port + node}" for node in NODES]
 
 
 def _cpu_clock(pid: int) -> int:

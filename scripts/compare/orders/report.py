@@ -3,7 +3,13 @@
 from dataclasses import dataclass, field
 from statistics import geometric_mean, median
 
-from .steps import Kind, Step, Trial
+from .trial import Kind, Step, Trial
+
+# The geometric means and their targets, by the number of nodes.
+MEANS: dict[int, list[tuple[str, list[Kind], float]]] = {
+    1: [("steps", list(Kind), 1)],
+    3: [("small reads", [Kind.SMALL_READ], 1.3), ("writes", [Kind.WRITE], 0.5)],
+}
 
 
 @dataclass
@@ -21,14 +27,14 @@ class Result:
         return median(trial.cpu_seconds for trial in self.trials[system])
 
 
-def table(results: list[Result], resident_mib: dict[str, list[int]]) -> str:
+def table(results: list[Result], resident_mib: dict[str, list[int]], nodes: int) -> str:
     """Returns the table. It has ratios and verdicts if both systems ran."""
     systems = list(resident_mib)
     compared = len(systems) == 2
     judged = ["idb / MongoDB", "Target", "Verdict"] if compared else []
     header = ["Step", *systems, *judged, *(f"Server CPU, {system}" for system in systems)]
     rows = [header, ["---"] * len(header)]
-    read_ratios = []
+    ratios: list[tuple[Kind, float]] = []
     for result in results:
         step = result.step
         if result.failure:
@@ -38,12 +44,11 @@ def table(results: list[Result], resident_mib: dict[str, list[int]]) -> str:
         if compared:
             ratio = result.seconds("idb") / result.seconds("MongoDB")
             row += _judge(ratio, step.target)
-            if step.kind is Kind.READ:
-                read_ratios.append(ratio)
+            ratios.append((step.kind, ratio))
         rows.append(row + [duration(result.cpu_seconds(system)) for system in systems])
-    if read_ratios:
-        title = f"Geometric mean of the {len(read_ratios)} read steps"
-        rows.append([title, "", "", *_judge(geometric_mean(read_ratios), 1)])
+    for title, kinds, target in MEANS[nodes]:
+        if some := [ratio for kind, ratio in ratios if kind in kinds]:
+            rows.append([f"Geometric mean of the {len(some)} {title}", "", "", *_judge(geometric_mean(some), target)])
     row = ["Resident memory per node, at the end"]
     row += [f"{median(mib):,.0f} MiB ({min(mib):,}–{max(mib):,})" for mib in resident_mib.values()]
     if compared:

@@ -12,6 +12,8 @@ class ComparisonError(Exception):
 
 @dataclass(frozen=True)
 class Settings:
+    workload: str
+    nodes: int
     peers: list[str]
     orders: int
     jobs: int
@@ -22,15 +24,18 @@ class Settings:
     mongod: str
     idb: str
     load: str
+    ycsb: str
     init_args: list[str]
     node_args: list[str]
-    profile: str  # a step's name, or empty
+    profile: list[str]  # names of steps
     profile_seconds: int
 
 
 def from_environment() -> Settings:
     workdir = Path(_text("WORKDIR", str(Path(__file__).parent.parent))).resolve()
     settings = Settings(
+        workload=_text("WORKLOAD", "orders"),
+        nodes=_number("NODES", 3),
         peers=_text("PEERS", "mongodb idb").split(),
         orders=_number("ORDERS", 200_000, least=2_000),
         jobs=_number("JOBS", 800),
@@ -41,11 +46,14 @@ def from_environment() -> Settings:
         mongod=_text("MONGOD"),
         idb=_text("IDB", str(workdir / "bin/idb")),
         load=_text("LOAD", str(workdir / "bin/load")),
+        ycsb=str(workdir / "bin/ycsb"),
         init_args=shlex.split(_text("INIT_ARGS")),
         node_args=shlex.split(_text("NODE_ARGS")),
-        profile=_text("PROFILE"),
+        profile=_text("PROFILE").split(),
         profile_seconds=_number("PROFILE_SECONDS", 10),
     )
+    if settings.nodes not in (1, 3):
+        raise ComparisonError("NODES must be 1 or 3")
     if settings.peers not in (["mongodb", "idb"], ["mongodb"], ["idb"]):
         raise ComparisonError('PEERS must be "mongodb idb", "mongodb" or "idb"')
     if "mongodb" in settings.peers and not settings.mongod:

@@ -1,101 +1,35 @@
-"""The steps of the workload.
-
-A step is a function of a Trial. It prepares its requests, sends them inside `trial.timed`, and
-returns an answer that must be equal on both systems.
-"""
+"""The workload `orders`: an order database."""
 
 import json
 import subprocess
-import time
-from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from dataclasses import dataclass
-from enum import Enum
-from random import Random
-from typing import TypeVar
 
 from bson.raw_bson import RawBSONDocument
 from pymongo import IndexModel
 from pymongo.client_session import ClientSession
 
-from .clusters import Cluster
-from .data import Data, Document
-from .settings import ComparisonError, Settings
-
-T = TypeVar("T")
+from .data import Document
+from .settings import ComparisonError
+from .trial import Kind, Trial, Workload
 
 WORKERS = 8
 INSERT_BATCH = 1000
 WRITES = 500
 TRANSACTIONS = 800
 
-
-class Trial:
-    """One round of one step on one system. Both systems get the same random numbers."""
-
-    def __init__(self, settings: Settings, data: Data, cluster: Cluster, step: str, number: int) -> None:
-        self.settings = settings
-        self.data = data
-        self.cluster = cluster
-        self.number = number
-        self.rng = Random(f"{step} {number}")
-        self.db = cluster.client.shop
-        self.seconds = 0.0  # per operation
-        self.cpu_seconds = 0.0  # of all servers, per operation
-
-    @contextmanager
-    def timed(self, operations: int = 1) -> Iterator[None]:
-        cpu, start = self.cluster.cpu_seconds(), time.perf_counter()
-        yield
-        self.seconds = (time.perf_counter() - start) / operations
-        self.cpu_seconds = (self.cluster.cpu_seconds() - cpu) / operations
-
-    def each(self, arguments: Sequence[T], request: Callable[[T], object]) -> list[object]:
-        """Times one request per argument, sent one after the other."""
-        with self.timed(len(arguments)):
-            return [request(argument) for argument in arguments]
-
-    def aggregate(self, *pipeline: Document) -> list[Document]:
-        with self.timed():
-            return list(self.db.orders.aggregate(list(pipeline)))
-
-    def new_orders(self, count: int, series: int) -> list[Document]:
-        """Returns orders whose IDs and dates no other round or series uses."""
-        first = len(self.data.orders) + (2 * self.number + series) * max(WRITES, TRANSACTIONS)
-        return [self.data.order(self.rng, i, i) for i in range(first, first + count)]
-
-    def stored(self, collection: str, ids: Sequence[object]) -> list[Document]:
-        return list(self.db[collection].find({"_id": {"$in": ids}}).sort("_id"))
+WORKLOAD = Workload("shop", lambda settings: f"{settings.orders:,} orders, {settings.jobs:,} jobs")
+step = WORKLOAD.step
 
 
-class Kind(Enum):
-    LOAD = "load"  # always runs, once
-    READ = "read"  # runs once more before it is measured, and counts for the geometric mean
-    WRITE = "write"
+def _aggregate(t: Trial, *pipeline: Document) -> list[Document]:
+    with t.timed():
+        return list(t.db.orders.aggregate(list(pipeline)))
 
 
-@dataclass(frozen=True)
-class Step:
-    name: str
-    title: str
-    kind: Kind
-    target: float  # the highest acceptable ratio of idb's time to MongoDB's
-    rate: bool  # shown as operations per second
-    run: Callable[[Trial], object]
-
-
-STEPS: list[Step] = []
-
-
-def step(title: str, kind: Kind, target: float = 2, rate: bool = False) -> Callable[[Callable[[Trial], object]], Step]:
-    """Adds a step with the function's name. Steps run in the order of this file."""
-
-    def register(run: Callable[[Trial], object]) -> Step:
-        STEPS.append(Step(run.__name__, title, kind, target, rate, run))
-        return STEPS[-1]
-
-    return register
+def _new_orders(t: Trial, count: int, series: int) -> list[Document]:
+    """Returns orders whose IDs and dates no other round or series uses."""
+    first = len(t.data.orders) + (2 * t.number + series) * max(WRITES, TRANSACTIONS)
+    return [t.data.order(t.rng, i, i) for i in range(first, first + count)]
 
 
 @step("`insertMany` of all orders", Kind.LOAD)
@@ -118,24 +52,24 @@ def build_indexes(t: Trial) -> object:
         return t.db.orders.create_indexes(indexes)
 
 
-@step("`findOne` by `_id`", Kind.READ)
+@step("`findOne` by `_id`", Kind.SMALL_READ)
 def find_one(t: Trial) -> object:
     ids = [t.rng.randrange(len(t.data.orders)) for _ in range(2000)]
     return t.each(ids, lambda i: t.db.orders.find_one({"_id": i}))
 
 
-@step("Last 10 orders of a customer", Kind.READ)
+@step("Last 10 orders of a customer", Kind.SMALL_READ)
 def last_orders(t: Trial) -> object:
     customers = [t.rng.randrange(t.data.customer_count) for _ in range(500)]
     return t.each(customers, lambda c: list(t.db.orders.find({"customer": c}).sort("date", -1).limit(10)))
 
 
-@step("Page 50 by date (`skip` 1,000, `limit` 20)", Kind.READ)
+@step("Page 50 by date (`skip` 1,000, `limit` 20)", Kind.SMALL_READ)
 def page(t: Trial) -> object:
     return t.each(range(100), lambda _: list(t.db.orders.find().sort("date", -1).skip(1000).limit(20)))
 
 
-@step("`countDocuments` of one SKU", Kind.READ)
+@step("`countDocuments` of one SKU", Kind.SMALL_READ)
 def count(t: Trial) -> object:
     skus = [t.data.any_sku(t.rng) for _ in range(300)]
     return t.each(skus, lambda sku: t.db.orders.count_documents({"items.sku": sku}))
@@ -144,7 +78,7 @@ def count(t: Trial) -> object:
 JOIN_CUSTOMER = {"$lookup": {"from": "customers", "localField": "customer", "foreignField": "_id", "as": "buyer"}}
 
 
-@step("20 orders with their customers (`$lookup`)", Kind.READ)
+@step("20 orders with their customers (`$lookup`)", Kind.SMALL_READ)
 def lookup(t: Trial) -> object:
     dates = [t.data.date(t.rng.randrange(len(t.data.orders) - 20)) for _ in range(200)]
     pipelines: list[list[Document]] = [
@@ -161,7 +95,8 @@ def scan(t: Trial) -> object:
 
 @step("Best SKUs (`$unwind`, `$group`)", Kind.READ)
 def best_skus(t: Trial) -> object:
-    return t.aggregate(
+    return _aggregate(
+        t,
         {"$unwind": "$items"},
         {"$group": {"_id": "$items.sku", "sold": {"$sum": "$items.quantity"}}},
         {"$sort": {"sold": -1, "_id": 1}},
@@ -172,7 +107,8 @@ def best_skus(t: Trial) -> object:
 @step("`$group` by month", Kind.READ)
 def by_month(t: Trial) -> object:
     month = {"year": {"$year": "$date"}, "month": {"$month": "$date"}}
-    return t.aggregate(
+    return _aggregate(
+        t,
         {"$group": {"_id": month, "orders": {"$sum": 1}, "revenue": {"$sum": "$total"}}},
         {"$sort": {"_id": 1}},
     )
@@ -180,7 +116,8 @@ def by_month(t: Trial) -> object:
 
 @step("Join all orders and group by country", Kind.READ)
 def join_group(t: Trial) -> object:
-    return t.aggregate(
+    return _aggregate(
+        t,
         JOIN_CUSTOMER,
         {"$unwind": "$buyer"},
         {"$group": {"_id": "$buyer.country", "orders": {"$sum": 1}, "revenue": {"$sum": "$total"}}},
@@ -221,20 +158,20 @@ def _without_driver(t: Trial, workload: str) -> int:
     return collection.estimated_document_count()
 
 
-@step("`insertOne`", Kind.WRITE, target=0.6)
+@step("`insertOne`", Kind.WRITE)
 def insert_one(t: Trial) -> object:
-    orders = t.new_orders(WRITES, series=0)
+    orders = _new_orders(t, WRITES, series=0)
     return t.stored("orders", t.each(orders, lambda order: t.db.orders.insert_one(order).inserted_id))
 
 
-@step("`$inc` by `_id`", Kind.WRITE, target=0.6)
+@step("`$inc` by `_id`", Kind.WRITE)
 def increment(t: Trial) -> object:
     ids = [t.rng.randrange(len(t.data.orders)) for _ in range(WRITES)]
     modified = t.each(ids, lambda i: t.db.orders.update_one({"_id": i}, {"$inc": {"total": 1}}).modified_count)
     return modified, t.stored("orders", ids)
 
 
-@step("`updateOne` by an index", Kind.WRITE, target=0.6)
+@step("`updateOne` by an index", Kind.WRITE)
 def update_by_index(t: Trial) -> object:
     orders = [t.data.any_order(t.rng) for _ in range(WRITES)]
     filters = [{"customer": order["customer"], "date": order["date"]} for order in orders]
@@ -245,7 +182,7 @@ def update_by_index(t: Trial) -> object:
 
 @step(f"{TRANSACTIONS} transactions of four statements, {WORKERS} clients", Kind.WRITE)
 def transactions(t: Trial) -> object:
-    orders = t.new_orders(TRANSACTIONS, series=1)
+    orders = _new_orders(t, TRANSACTIONS, series=1)
 
     def place(order: Document) -> None:
         customer, item = {"_id": order["customer"]}, order["items"][0]
@@ -268,7 +205,7 @@ def transactions(t: Trial) -> object:
     )
 
 
-@step(f"{WORKERS} workers claim all jobs (`findAndModify`, sorted)", Kind.WRITE, target=1)
+@step(f"{WORKERS} workers claim all jobs (`findAndModify`, sorted)", Kind.WRITE)
 def claims(t: Trial) -> object:
     ids = range(t.number * t.settings.jobs, (t.number + 1) * t.settings.jobs)
     t.db.jobs.create_index([("state", 1), ("due", 1)])
