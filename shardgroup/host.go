@@ -115,6 +115,8 @@ func (h *Host) openStores() (err error) {
 		}
 	}
 	o := seglog.Options{Owner: h.owner(), Existing: cfg.Life > 1, Keys: cfg.Keys}
+	// The log is cut by whole segments, so larger ones would leave followers much less than the bound allows.
+	o.MaxSegment = min(seglog.DefaultMaxSegment, cfg.LogBytes/8)
 	if h.logs, err = openNodeLog(cfg.FS, cfg.path("log"), o, h.log, h.fatal); err != nil {
 		return err
 	}

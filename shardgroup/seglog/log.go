@@ -36,6 +36,9 @@ type Entries interface {
 	AppendTo(b []byte, i int) []byte
 }
 
+// DefaultMaxSegment is the default of Options.MaxSegment.
+const DefaultMaxSegment = 16 << 20
+
 // Options of a Log. The zero value works.
 type Options struct {
 	// MinSegment and MaxSegment are the smallest and the largest size of a
@@ -59,7 +62,7 @@ type Options struct {
 
 func (o Options) withDefaults() Options {
 	o.MinSegment = cmp.Or(o.MinSegment, 1<<20)
-	o.MaxSegment = cmp.Or(o.MaxSegment, 16<<20)
+	o.MaxSegment = cmp.Or(o.MaxSegment, DefaultMaxSegment)
 	o.MinSegment = max(blocks(o.MinSegment), 2*block)
 	o.MaxSegment = max(blocks(o.MaxSegment), o.MinSegment)
 	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
