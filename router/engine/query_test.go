@@ -169,6 +169,24 @@ func TestQuery(t *testing.T) {
 		}
 	})
 
+	t.Run("a count ends at a small limit", func(t *testing.T) {
+		for _, tc := range []struct {
+			filter      string
+			skip, limit uint64
+			want        string
+		}{{`{"odd":1}`, 0, 1, "1"}, {`{"odd":1}`, 3, 100, "100"}, {`{"n":{"$lt":5}}`, 3, 4, "2"}, {`{"n":{"$lt":5}}`, 9, 4, "0"}} {
+			q := &Query{FindRequest: api.FindRequest{Collection: "c", Want: api.WantCount, Filter: rawJSON(t, tc.filter), Skip: tc.skip, Limit: tc.limit}}
+			got := observeQuery(t, s, q, func(req *api.FindRequest) {
+				if req.Limit == 0 || req.Limit > tc.skip+tc.limit {
+					t.Errorf("%+v: a request has the limit %d", tc, req.Limit)
+				}
+			})
+			if strings.Join(got, " ") != tc.want {
+				t.Errorf("%+v: got %s", tc, got)
+			}
+		}
+	})
+
 	t.Run("in a transaction", func(t *testing.T) {
 		tx := s.Begin(session.Options{})
 		if _, err := tx.Write(t.Context(), "c", api.WriteItem{Op: api.OpPut, ID: "0000", Body: Body(t, M{"n": 0, "odd": 2})}); err != nil {
