@@ -90,7 +90,7 @@ interrupt() {
     wait "${pids[background]}" || true
 }
 
-dev() { serve dev idb dev; }
+dev() { serve dev idb dev "$@"; }
 
 start_node() { serve "$1" idb node "${@:2}"; }
 
