@@ -54,7 +54,10 @@ func (x *stage) grown(ctx context.Context) error {
 	}
 	for ; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
 		v := x.c.newest()
-		if v == nil || v.AutoGroups && len(v.Groups) <= x.c.o.Shards || len(v.Moves) > 0 {
+		if v == nil || !v.Ready { // only spare nodes run
+			continue
+		}
+		if v.AutoGroups && len(v.Groups) <= x.c.o.Shards || len(v.Moves) > 0 {
 			continue
 		}
 		x.c.note("the cluster has %d shard groups", len(v.Groups))
