@@ -104,6 +104,10 @@ func heavyCluster(t *testing.T) (r *FakeNode, ids []string, gate chan struct{}, 
 	for range 80 {
 		Fill(t, c, "docs", []string{"often"}, heavyDoc)
 	}
+	// Fill the block cache before the heap is measured: under the race detector, Pebble may keep it there.
+	if _, err := c.Get("n1", &api.GetRequest{Collection: "docs", IDs: ids}); err != nil {
+		t.Fatal(err)
+	}
 	n := c.Nodes["n1"]
 	gate, stopped = make(chan struct{}), new(atomic.Int64)
 	o := n.Router.Opts
