@@ -237,8 +237,20 @@ func (c collection) link(source collection, flags string) {
 func (c collection) catchUp(source collection) {
 	c.w.attempt(func() {
 		c.w.eventually(func() { c.has(source.snapshot()) })
+		c.w.eventually(c.hasBuiltIndexes)
 	})
 	c.w.addReports(c.must("link status"))
+}
+
+// hasBuiltIndexes stops the cell while an index is being built. A link's target builds them in the background.
+func (c collection) hasBuiltIndexes() {
+	indexes, err := c.db.Collection(c.String()).Indexes(c.w.ctx)
+	c.w.check(err)
+	for _, x := range indexes {
+		if x.Building > 0 && x.Failed == "" {
+			c.w.stop(failed, "the index %s of %s is being built", x.Name, c)
+		}
+	}
 }
 
 // awaitLink waits until a cluster has applied or parked all that the source of its link has committed.
