@@ -25,7 +25,8 @@ const (
 
 // String is the act's word, or the number of one that is not known here.
 func (a MemberAct) String() string {
-	if words := [...]string{"", "repair", "replace", "add", "drain", "remove", "move", "stay", "groups", "balance", "spread", "auto-groups"}; a > 0 && int(a) < len(words) {
+	words := [...]string{"", "repair", "replace", "add", "drain", "remove", "move", "stay", "groups", "balance", "spread", "auto-groups"}
+	if a > 0 && int(a) < len(words) {
 		return words[a]
 	}
 	if a == ActFinalize {
