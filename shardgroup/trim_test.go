@@ -11,7 +11,6 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/shardgroup/seglog"
 )
 
 // The log of a node stays within its bound, whichever of its groups is written:
@@ -35,21 +34,32 @@ func TestLogBytes(t *testing.T) {
 		h := c.node(id).host
 		c.wait("the log of "+string(id)+" to be trimmed", func() bool { return h.logs.Used() <= room })
 	}
-	var full, m seglog.Metrics // full: when the log had its size
-	for round := range 4 {
-		for i := range 400 {
-			c.must(1, write(api.OpPut, fmt.Sprintf("d-%d", (400*round+i)%100), large))
+	put := func(documents int) {
+		for i := range documents {
+			c.must(1, write(api.OpPut, fmt.Sprintf("d-%d", i%100), large))
 		}
+	}
+	for range 2 {
+		put(400)
 		bounded("n1")
 		bounded("n2")
-		if m = c.node("n1").host.LogMetrics(); round == 0 {
-			full = m
-		}
 	}
-	// What is freed is used again: the steps are not larger than what is kept.
-	if begun, again := m.Switches-full.Switches, m.Reused-full.Reused; again < begun/2 {
-		t.Errorf("%d segments were begun when the log had its size, only %d of them used before", begun, again)
+	// Freed segments are reused. Only a few are kept for that, so the test writes one segment between two trims:
+	// how many a burst writes depends on the speed of the machine.
+	h := c.node("n1").host
+	before := h.LogMetrics()
+	for range 20 {
+		put(40)
+		c.wait("the log of n1 to be trimmed", func() bool {
+			h.trimOnce()
+			return h.logs.Used() <= room
+		})
 	}
+	after := h.LogMetrics()
+	if begun, reused := after.Switches-before.Switches, after.Reused-before.Reused; begun < 15 || reused < begun-2 {
+		t.Errorf("%d segments were begun when the log had its size, %d of them reused", begun, reused)
+	}
+	bounded("n2")
 	for _, id := range []placement.NodeID{"n1", "n2"} {
 		for g, past := range map[placement.GroupID]uint64{1: missed, 2: quiet - 2*maxAppendEntries} {
 			logs := c.group(id, g).logs
