@@ -48,7 +48,9 @@ func start(t testing.TB, cmd *exec.Cmd, ready *regexp.Regexp) (match []string) {
 
 func startIDB(t testing.TB, program string, flags ...string) (address string) {
 	cmd := exec.Command(program, append([]string{"dev", "--port", "0"}, flags...)...)
-	cmd.Env = append(os.Environ(), "GOGC=400")
+	if _, measures := t.(*testing.B); !measures {
+		cmd.Env = append(os.Environ(), "GOGC=400")
+	}
 	return start(t, cmd, regexp.MustCompile(`mongodb://([^/\s]+)`))[1]
 }
 

@@ -2,10 +2,12 @@ package differential
 
 import (
 	"cmp"
+	"errors"
 	"flag"
 	"math/rand/v2"
 	"os"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"testing"
@@ -48,27 +50,28 @@ func BenchmarkShapes(b *testing.B) {
 	reads := newShapeTimer(b, servers, "read", readDocuments)
 	writes := newShapeTimer(b, servers, "written", writtenDocuments)
 	var all []timedShape
-	omitted := 0
+	omitted := map[error]int{}
 	for len(all) < *shapes {
 		timer, op := reads, reads.operation()
 		if op.writes {
 			timer, op = writes, writes.write()
 		}
-		if shape, ok := timer.time(&op); ok {
+		if shape, err := timer.time(&op); err == nil {
 			all = append(all, shape)
 		} else {
-			omitted++
+			omitted[err]++
 		}
 	}
 	slices.SortFunc(all, func(x, y timedShape) int { return cmp.Compare(y.ratio(), x.ratio()) })
-	slow := slices.IndexFunc(all, func(s timedShape) bool { return s.ratio() <= 2 })
+	slow := sort.Search(len(all), func(i int) bool { return all[i].ratio() <= 2 })
 	for _, s := range all[:max(slow, 1)] {
 		b.Logf("%6.1f %10v %10v  %.400s", s.ratio(), s.times[0].Round(time.Microsecond), s.times[1].Round(time.Microsecond), show(s.command))
 	}
 	b.ReportMetric(100*float64(len(all)-slow)/float64(len(all)), "%within-2x")
 	b.ReportMetric(all[len(all)/2].ratio(), "median-ratio")
 	b.ReportMetric(all[0].ratio(), "worst-ratio")
-	b.ReportMetric(float64(omitted), "omitted")
+	b.ReportMetric(float64(omitted[errRejected]), "rejected")
+	b.ReportMetric(float64(omitted[errDiffers]), "different")
 }
 
 func newShapeTimer(b *testing.B, servers [2]conn, name string, documents int) *shapeTimer {
@@ -104,8 +107,14 @@ func (s *shapeTimer) load() {
 	}
 }
 
+// Why an operation is not timed.
+var (
+	errRejected = errors.New("both servers reject the operation")
+	errDiffers  = errors.New("the results differ")
+)
+
 // time returns the median times of an operation.
-func (s *shapeTimer) time(op *operation) (shape timedShape, ok bool) {
+func (s *shapeTimer) time(op *operation) (shape timedShape, err error) {
 	command := slices.DeleteFunc(slices.Clone(op.command), func(e bson.E) bool { return e.Key == "batchSize" })
 	if op.writes {
 		command = with(command, "writeConcern", d("j", true))
@@ -121,13 +130,16 @@ func (s *shapeTimer) time(op *operation) (shape timedShape, ok bool) {
 		if op.multi && !(results[0].matchedNone() && results[1].matchedNone()) {
 			s.load()
 		}
-		if results[0].code != 0 || results[1].code != 0 {
-			return shape, false
+		if results[0].code != 0 && results[1].code != 0 {
+			return shape, errRejected
 		}
-		if round == 0 {
-			if _, agree := compare(op, results[0], results[1]); !agree {
-				return shape, false
-			}
+		agree := results[0].code == results[1].code
+		if agree && round == 0 {
+			_, agree = compare(op, results[0], results[1])
+		}
+		if !agree {
+			s.b.Logf("different: %.400s\nidb: %.200s\nMongoDB: %.200s", show(command), results[0], results[1])
+			return shape, errDiffers
 		}
 	}
 	shape.command = command
@@ -135,5 +147,5 @@ func (s *shapeTimer) time(op *operation) (shape timedShape, ok bool) {
 		slices.Sort(times[i])
 		shape.times[i] = times[i][shapeRounds/2]
 	}
-	return shape, true
+	return shape, nil
 }
