@@ -112,3 +112,36 @@ func (m *Machine) occupied(v *view, c placement.CollectionID, partitions []place
 		return m.counts[countKey{p, c}].rows == 0
 	})
 }
+
+// sampledPartitions is how many partitions IDAfter reads.
+const sampledPartitions = 12
+
+func (s *snapshot) IDAfter(in int, after string, reverse bool, docs, bytes int) (next string, err error) {
+	scan, err := s.scan(in)
+	if err != nil {
+		return "", err
+	}
+	s.skipEmpty(scan)
+	all := len(scan.Partitions)
+	scan.After, scan.Reverse, scan.Partitions = after, reverse, scan.Partitions[:min(all, sampledPartitions)]
+	weight := max(1, all/sampledPartitions) // how many documents a sampled one stands for
+	err = s.reader.Documents(scan, func(id string, row mvcc.Row) bool {
+		if docs <= 0 || bytes <= 0 {
+			next = id
+		}
+		docs -= weight
+		bytes -= weight * len(row.Body)
+		return next == ""
+	})
+	return next, err
+}
+
+func (s *snapshot) Unordered(in int, after, before string, fn func(d *api.Document) (more bool)) error {
+	scan, err := s.scan(in)
+	if err != nil {
+		return err
+	}
+	s.skipEmpty(scan)
+	scan.After, scan.Before = after, before
+	return s.byPartition(scan, "", func(_ placement.PartitionID, d *api.Document) bool { return fn(d) })
+}

@@ -48,6 +48,12 @@ func (j *Joint) ByPartition(int, string, string, func(placement.PartitionID, *ap
 	return ErrJointScan
 }
 
+// Unordered is rejected.
+func (j *Joint) Unordered(int, string, string, func(*api.Document) bool) error { return ErrJointScan }
+
+// IDAfter is rejected.
+func (j *Joint) IDAfter(int, string, bool, int, int) (string, error) { return "", ErrJointScan }
+
 // InColumns says no, as each Glance does.
 func (j *Joint) InColumns(int) (bool, error) { return false, nil }
 

@@ -73,9 +73,9 @@ type Glance struct {
 // ErrGlance rejects a read that is too large for the optimistic protocol.
 var ErrGlance = errors.New("fsm: the read is too large to be validated")
 
-// maxScanned is how many documents an optimistic scan of several partitions examines. It is low,
+// MaxScanned is how many documents an optimistic scan of several partitions examines. It is low,
 // because that work is wasted on every scan of a large collection.
-const maxScanned = 256
+const MaxScanned = 256
 
 // maxSeen is how many places one look has at most: the second one compares each with every row that
 // was written meanwhile.
@@ -183,7 +183,7 @@ func (g *Glance) ByPartition(in int, after, inside string, fn func(placement.Par
 		if !g.usesCachedIDs(in) || after != "" || inside != "" {
 			return g.snapshot.ByPartition(in, after, inside, visit)
 		}
-		if docs, _, _ := g.snapshot.Count(in); docs > maxScanned {
+		if docs, _, _ := g.snapshot.Count(in); docs > MaxScanned {
 			return ErrGlance
 		}
 		return g.iterateCached(in, "", false, visit)
@@ -194,7 +194,7 @@ func (g *Glance) ByPartition(in int, after, inside string, fn func(placement.Par
 // every partition of the range. A transaction cannot name such ranges, so it scans one partition at most.
 func (g *Glance) scanned(in int, from, to *string, scan func(admit func() bool) error) error {
 	r := &g.of.Ranges[in]
-	several, left := len(r.Partitions) > 1, maxScanned
+	several, left := len(r.Partitions) > 1, MaxScanned
 	partitions := r.Partitions
 	if several && g.m.Level() >= placement.Level5 && !mutant.On(mutant.ScanPartlyValidated) {
 		partitions = []placement.PartitionID{anyPartition}
@@ -214,6 +214,9 @@ func (g *Glance) scanned(in int, from, to *string, scan func(admit func() bool) 
 	}
 	return err
 }
+
+// Unordered is rejected: an optimistic read is short.
+func (g *Glance) Unordered(int, string, string, func(*api.Document) bool) error { return ErrGlance }
 
 // InColumns says no: a first look reads no columns.
 func (g *Glance) InColumns(int) (bool, error) { return false, nil }

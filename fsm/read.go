@@ -146,6 +146,12 @@ type Snapshot interface {
 	// partition it gives only what lies beyond a further ID, inside, unless that is empty. The document
 	// is good until fn returns.
 	ByPartition(in int, after, inside string, fn func(p placement.PartitionID, d *api.Document) (more bool)) error
+	// Unordered calls fn with the documents of one of the ranges whose IDs lie between two strings, in any
+	// order, until it returns false. The document is valid until fn returns.
+	Unordered(in int, after, before string, fn func(d *api.Document) (more bool)) error
+	// IDAfter estimates, from a sample of the partitions, the ID at which Iterate would be after so many documents
+	// or bytes of them, both above 0. At least one document precedes it. It is empty if the sample ends before.
+	IDAfter(in int, after string, reverse bool, docs, bytes int) (string, error)
 	// InColumns says that ByPartition finds all of one of the ranges in memory.
 	InColumns(in int) (bool, error)
 	// Count counts the documents of one of the ranges. Of a whole collection,

@@ -2955,6 +2955,8 @@ func (m *FindPage) decode(r *reader) {
 func (m *FindRequest) AppendTo(dst []byte) []byte {
 	n := 36
 	switch {
+	case m.FirstOfEach:
+		n = 42
 	case m.WaitMillis != 0:
 		n = 41
 	case m.Tail:
@@ -3026,6 +3028,10 @@ func (m *FindRequest) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendUint64(dst, uint64(m.WaitMillis))
+	if n == 41 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.FirstOfEach)
 	return dst
 }
 
@@ -3083,6 +3089,7 @@ func (m *FindRequest) decode(r *reader) {
 	m.AnyOrder = r.bool()
 	m.Tail = r.bool()
 	m.WaitMillis = r.uint32()
+	m.FirstOfEach = r.bool()
 	r.close(outer)
 }
 

@@ -88,6 +88,9 @@ type FindRequest struct {
 	// The node waits up to WaitMillis for a document.
 	Tail       bool   `wire:"optional"`
 	WaitMillis uint32 `wire:"optional"`
+	// FirstOfEach lets the server omit a document if an earlier one has the same value in the sort's first field.
+	// It needs a Sort, and no Skip.
+	FirstOfEach bool `wire:"optional"`
 }
 
 // Level says which snapshot a query reads.

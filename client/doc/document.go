@@ -267,8 +267,26 @@ func AppendForeign(dst []byte, id string, body Raw) Raw {
 		head, n, body = 0, 0, nil
 	}
 	dst = slices.Grow(dst, len(body)+len(id)+32)
-	dst = append(AppendString(AppendMapHead(dst, n+1), FieldID), Meta{ID: id}.idValue(nil)...)
+	dst = appendIDValue(AppendString(AppendMapHead(dst, n+1), FieldID), id)
 	return append(dst, body[head:]...)
+}
+
+// appendIDValue appends the value of an ID. It allocates nothing for a string, an object ID or a number.
+func appendIDValue(dst []byte, id string) []byte {
+	switch {
+	case !IsTypedID(id):
+		return AppendString(dst, id)
+	case len(id) == 2+len(ObjectID{}) && id[1] == asWritten.classes[KindObjectID]:
+		var oid ObjectID
+		copy(oid[:], id[2:])
+		return AppendObjectID(dst, oid)
+	case len(id) > 2 && id[1] == asWritten.classes[KindInt]:
+		var space [32]byte
+		if v, rest, ok := decodeNumberBits(space[:0], []byte(id[2:])); ok && len(rest) == 0 {
+			return append(dst, v...)
+		}
+	}
+	return append(dst, Meta{ID: id}.idValue(nil)...)
 }
 
 // BodyToForm1 is ToForm1 for a body: what it has of names that the database

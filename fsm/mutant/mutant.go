@@ -158,6 +158,9 @@ const (
 	IDsOutliveMove       Name = "ids-outlive-move"       // cached IDs lack the documents of a partition that has arrived
 	LeftPartitionSkipped Name = "left-partition-skipped" // a scan takes a partition that has just left for an empty one
 	DistinctSkipsNull    Name = "distinct-skips-null"    // after a document without the field, distinct skips those with null
+	WindowIncomplete     Name = "window-incomplete"      // a scan keeps the matches of a window that it has given up
+	FirstUnmatched       Name = "first-unmatched"        // a scan for the first match of each value skips a value after any entry
+	PlanOtherOrder       Name = "plan-other-order"       // an index with another collation serves comparisons of strings
 	VoteOfLaterTerm      Name = "vote-of-later-term"     // a follower's vote counts although it knows a later term
 	VoteOfMinority       Name = "vote-of-minority"       // a follower's vote counts although it makes no majority with the leader's
 	LookEntriesUnlisted  Name = "look-entries-unlisted"  // index entries that were written do not count

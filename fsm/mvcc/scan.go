@@ -17,14 +17,20 @@ type Scan struct {
 	Collection placement.CollectionID
 	Prefix     string // of the ID
 	After      string // only IDs beyond this one (below it, in reverse); empty: from the start
+	Before     string // only IDs below this one; empty: up to the end
 	Reverse    bool
 	At         hlc.Timestamp // 0: the newest versions
 }
 
 // span is the scan's part of one partition: [lower, upper).
 func (s *Scan) span(p placement.PartitionID) (lower, upper []byte) {
-	lower = AppendID(AppendCollection(nil, s.Group, p, s.Collection), s.Prefix)
+	lower = AppendID(AppendCollection(make([]byte, 0, docHeader+len(s.Prefix)), s.Group, p, s.Collection), s.Prefix)
 	upper = AppendEnd(nil, lower)
+	if s.Before != "" {
+		if before := AppendDocument(nil, s.Group, p, s.Collection, s.Before); bytes.Compare(before, upper) < 0 {
+			upper = before
+		}
+	}
 	if s.After == "" {
 		return lower, upper
 	}

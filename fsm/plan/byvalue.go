@@ -21,7 +21,7 @@ func ByValue(f *query.Filter, x *index.Index, most int) (values []Value, ok bool
 	q := Question{Filter: f}
 	// Nothing is known of the documents here: some may have arrays.
 	ask, _, same := q.asks([]Index{{Index: x, Traits: index.Many}})
-	if len(same) == 0 {
+	if len(same) == 0 || same[0].otherOrder {
 		return nil, false
 	}
 	all := slices.DeleteFunc(conjunction(nil, &ask), isNegation) // which would split the ranges

@@ -47,7 +47,11 @@ func (p *Plan) identify() (id planID) {
 	const prime = 1099511628211
 	walks := make([]planID, 0, fewBranches)
 	for i := range p.Walks {
-		walks = append(walks, planID(p.Walks[i].Index.Number)<<8|planID(p.Walks[i].Bound))
+		bound := planID(p.Walks[i].Bound)
+		if p.Walks[i].Inner != nil {
+			bound = 0xff
+		}
+		walks = append(walks, planID(p.Walks[i].Index.Number)<<8|bound)
 	}
 	slices.Sort(walks)
 	for _, w := range slices.Compact(walks) {

@@ -62,6 +62,11 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 		if candidates = r.reach(candidates, r.Sort == nil || p.Ordered); p.Ordered {
 			c.Keys = candidates
 		}
+		if values, ok := r.sortValues(p); ok && values*r.docs/r.match < candidates {
+			searches += values
+			c.Keys = min(c.Keys, values*(r.docs/r.match+SeekEntries))
+			candidates = values * r.docs / r.match
+		}
 		if p.Reverse {
 			step = backCost
 		}

@@ -112,7 +112,7 @@ func (c *Cover) Named() bool { return c.named }
 
 // Deciding is the length of the prefix of an entry's key from which Body makes the document. It is 0 if
 // the document comes from what the entry stores, or if the result may have its ID.
-func (c *Cover) Deciding(key []byte) (n int) {
+func (c *Cover) Deciding(key []byte) int {
 	if c.stored || c.showID {
 		return 0
 	}
@@ -120,10 +120,7 @@ func (c *Cover) Deciding(key []byte) (n int) {
 	for _, f := range c.fields {
 		last = max(last, f.field)
 	}
-	for _, f := range c.index.Spec().Fields[:last+1] {
-		n += doc.OrderedKeyLen(key[n:], flipOf(f.Descending))
-	}
-	return n
+	return len(c.index.Prefix(key, last+1))
 }
 
 // Serves reports whether Body can stand for the document with this ID. An ID does not tell how its value

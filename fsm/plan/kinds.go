@@ -6,6 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
 )
 
@@ -37,14 +38,18 @@ func Register(name string, kind Kind) {
 	}
 }
 
-// asks is what the filter asks, and the indexes that compare strings as it does: others may lack
-// documents that match.
+// asks is what the filter asks, and the indexes that can serve it. One with another collation serves only
+// comparisons without strings. If it is partial, it may lack documents that match.
 func (q *Question) asks(indexes []Index) (ask query.Ask, whole bool, same []Index) {
 	order := q.Filter.Order()
-	same = slices.DeleteFunc(slices.Clone(indexes), func(x Index) bool { return !x.Order().Serves(order) && !x.IsOrder() })
-	for i := range same {
-		if !same[i].Sorted() {
-			same[i].Stats = nil // they are about values, which these keys are not
+	same = make([]Index, 0, len(indexes))
+	for _, x := range indexes {
+		x.otherOrder = !x.Order().Serves(order) && !x.IsOrder()
+		if !x.Sorted() {
+			x.Stats = nil // they are about values, which these keys are not
+		}
+		if !x.otherOrder || x.Sorted() && !x.Partial() {
+			same = append(same, x)
 		}
 	}
 	if order == nil {
@@ -58,6 +63,20 @@ func (q *Question) asks(indexes []Index) (ask query.Ask, whole bool, same []Inde
 	return ask, whole, same
 }
 
+func hasOtherOrder(x Index) bool { return x.otherOrder }
+
+// withoutText are the comparisons whose result does not depend on a collation.
+func withoutText(all []query.Ask) []query.Ask {
+	out := slices.Clone(all)
+	for i := range out {
+		if slices.ContainsFunc(out[i].In, collation.HasText) {
+			out[i] = query.Ask{}
+		}
+		out[i].Of = withoutText(out[i].Of)
+	}
+	return out
+}
+
 // withoutPatterns takes out what a regular expression asks: it looks at strings as they are, and
 // an index with a collation has others.
 func withoutPatterns(a *query.Ask) {
@@ -69,9 +88,12 @@ func withoutPatterns(a *query.Ask) {
 	}
 }
 
-// collatable are the comparisons as an index with outdated collation keys serves them: it finds
-// equal strings, and its order of strings is not the query's.
+// collatable are the comparisons as the index's collation serves them. An index with outdated collation keys
+// finds equal strings, and its order of strings is not the query's.
 func (x *Index) collatable(all []query.Ask) []query.Ask {
+	if x.otherOrder && !mutant.On(mutant.PlanOtherOrder) {
+		return withoutText(all)
+	}
 	if !x.Order().Outdated() {
 		return all
 	}

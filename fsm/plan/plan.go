@@ -15,6 +15,8 @@ type Index struct {
 	*index.Index
 	Traits index.Traits // of the documents that it has here
 	Stats  *Stats       // nil: not known yet
+
+	otherOrder bool // it compares strings differently from the query
 }
 
 // Walk goes through the entries of one index.
@@ -28,9 +30,12 @@ type Walk struct {
 	// Dense: the ranges lie so close together that reading the entries between them costs less
 	// than a seek for each.
 	Dense bool
+	// Inner, if not nil, narrows a walk that has all keys: behind each value of the first field, it reads only
+	// these ranges of the following fields.
+	Inner []index.Range
 
 	share  float64 // of all documents, that a geospatial walk is expected to meet
-	gaps   float64 // entries between the ranges of a dense walk, about
+	gaps   float64 // entries outside the ranges that a dense or an inner walk reads, about
 	told   int     // comparisons that hold for every document with one of the keys
 	last   ranges  // of the last field that is bounded
 	prefix []byte  // of the keys: those of the single values
@@ -85,6 +90,8 @@ type Question struct {
 	First uint64
 	// InOrder: the documents may be looked at in the sort's order.
 	InOrder bool
+	// FirstOfEach: of the documents with one value in the sort's first field, only the first is needed.
+	FirstOfEach bool
 	// Count: only how many documents match is wanted.
 	Count bool
 	// Bare: of a document only its ID is wanted, and what Fields, Values or Group shows.
@@ -172,7 +179,11 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 		r.indexes = slices.DeleteFunc(slices.Clone(indexes), func(x Index) bool { return x.Spec().Name != q.Hint })
 	}
 	ask, whole, same := q.asks(r.indexes)
-	if r.indexes, r.stats = same, same; some != nil {
+	r.indexes, r.stats = same, same
+	if slices.ContainsFunc(same, hasOtherOrder) {
+		r.stats = slices.DeleteFunc(slices.Clone(same), hasOtherOrder)
+	}
+	if some != nil {
 		r.indexes = slices.DeleteFunc(slices.Clone(same), func(x Index) bool { return !slices.Contains(some, x.Number) })
 	}
 	r.filter = max(matchCost, float64(q.Filter.Tests())*testCost)
@@ -200,6 +211,9 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 		r.union(i)
 	}
 	r.intersection(walks)
+	for i := range walks {
+		r.inner(walks[i])
+	}
 	if !q.Must && q.Hint == "" {
 		r.consider(r.scan)
 	}
@@ -252,7 +266,7 @@ func (r *reckoning) single(w *Walk) {
 	if p.Decided = p.Exact; r.decidesMultikey(w) {
 		p.Decided, p.Exact = true, len(w.Keys) == 1 && w.Keys[0].Whole || mutant.On(mutant.PlanCountsTwice)
 	}
-	if w.narrows() || p.Cover != nil && !r.Must || r.Hint != "" {
+	if w.Narrows() || p.Cover != nil && !r.Must || r.Hint != "" {
 		r.consider(p)
 	}
 	if r.InOrder {
@@ -272,8 +286,11 @@ func (w *Walk) takes() float64 {
 }
 
 func (w *Walk) seeks() float64 {
-	if w.Dense {
+	switch {
+	case w.Dense:
 		return 1
+	case w.Inner != nil:
+		return w.gaps * float64(1+len(w.Inner))
 	}
 	return float64(len(w.Keys))
 }

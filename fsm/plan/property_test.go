@@ -216,6 +216,9 @@ func (x *indexed) add(n int, body doc.Raw) {
 // find is the entries that a walk goes through.
 func (x *indexed) find(w *Walk) (found []entry) {
 	for _, e := range x.entries {
+		if w.Inner != nil && !slices.ContainsFunc(w.Inner, func(r index.Range) bool { return r.Has(e.key[len(x.Prefix(e.key, 1)):]) }) {
+			continue
+		}
 		if slices.ContainsFunc(w.Keys, func(r index.Range) bool { return r.Has(e.key) }) || bytes.Equal(e.key, index.Any) {
 			found = append(found, e)
 		}
@@ -415,6 +418,7 @@ func TestPlansFindWhatMatches(t *testing.T) {
 	used, exact, ordered, unions, both, covered, stored, found := 0, 0, 0, 0, 0, 0, 0, 0
 	partials, elements, negations, collated := 0, 0, 0, 0
 	multikey := 0 // decided plans
+	skips, otherOrders := 0, 0
 	for n := range queries() {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
 		plain := r.IntN(2) == 0 // documents without arrays
@@ -432,7 +436,11 @@ func TestPlansFindWhatMatches(t *testing.T) {
 			opts.Collation = raw(t, r.of(`{"locale":"en","strength":2}`, `{"locale":"en","numericOrdering":true}`))
 		}
 		for i := range c.all {
-			c.all[i].Index = Index{Number: uint32(i), Index: r.index(t, partial, opts.Collation)}
+			collation := opts.Collation
+			if n%7 == 0 && i == 0 {
+				collation = raw(t, `{"locale":"en","strength":1}`)
+			}
+			c.all[i].Index = Index{Number: uint32(i), Index: r.index(t, partial, collation)}
 			for d, body := range c.docs {
 				c.all[i].add(d, body)
 			}
@@ -467,6 +475,7 @@ func TestPlansFindWhatMatches(t *testing.T) {
 			}
 			for of, is := range map[*int]bool{&exact: p.Exact, &ordered: p.Ordered, &unions: !p.Both && len(p.Walks) > 1, &both: p.Both, &covered: p.Cover != nil,
 				&negations: len(p.Walks[0].Keys) > 1 && p.Walks[0].Fixed == 0 && strings.Contains(text, `"$ne"`), &collated: p.Ordered && opts.Collation != nil,
+				&skips: p.Walks[0].Inner != nil, &otherOrders: p.Walks[0].Index.otherOrder && p.Walks[0].Bound > 0,
 				&partials: p.Walks[0].Index.Partial(), &elements: p.Walks[0].Bound > 1 && p.Walks[0].Index.field("a.c") == 1 && p.Walks[0].Index.Traits&index.Many != 0 && p.Walks[0].Index.PerElement()} {
 				if is {
 					*of++
@@ -477,6 +486,10 @@ func TestPlansFindWhatMatches(t *testing.T) {
 	}
 	t.Logf("of %d queries there were %d plans with indexes: %d exact, %d ordered, %d unions, %d intersections, %d covered, where %d entries told what they store; they had to find %d documents", queries(), used, exact, ordered, unions, both, covered, stored, found)
 	t.Logf("%d used a partial index, %d two fields of a multikey index, %d a negation, and %d the order of a collation", partials, elements, negations, collated)
+	t.Logf("%d were skip scans, and %d used an index with another collation", skips, otherOrders)
+	if skips == 0 || otherOrders == 0 {
+		t.Error("too few")
+	}
 	if t.Logf("a multikey index decided the filter %d times", multikey); queries() >= 4_000 && multikey < 10 {
 		t.Error("too few")
 	}

@@ -56,6 +56,10 @@ func (w *Walk) String() string {
 		}
 		parts = append(parts, f.Path+what)
 	}
+	if w.Inner != nil {
+		fields := w.Index.Spec().Fields
+		return "skip scan over " + fields[0].Path + ", by " + fields[1].Path
+	}
 	if len(parts) == 0 {
 		return "full index scan"
 	}
@@ -113,6 +117,8 @@ func times(n float64) string {
 // useless says why an index serves no plan.
 func (x *Index) useless(all []query.Ask) string {
 	switch {
+	case x.otherOrder:
+		return "has another collation"
 	case !implied(x, all):
 		return "is partial, and the filter can match documents that it lacks"
 	case x.Spec().Sparse && !present(x, all):

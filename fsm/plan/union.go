@@ -37,7 +37,7 @@ func (r *reckoning) union(or int) {
 	keys := 0
 	for i := range branches {
 		walks = r.walks(walks[:0], conjunction(slices.Clip(others), &branches[i]))
-		if walks = slices.DeleteFunc(walks, func(w Walk) bool { return !w.narrows() }); len(walks) == 0 {
+		if walks = slices.DeleteFunc(walks, func(w Walk) bool { return !w.Narrows() }); len(walks) == 0 {
 			return
 		}
 		best := slices.MinFunc(walks, func(a, b Walk) int { return cmp.Compare(a.takes(), b.takes()) })

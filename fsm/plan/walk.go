@@ -59,8 +59,10 @@ func (x *Index) byFields(all []query.Ask) (w Walk, ok bool) {
 // keys of single values.
 func (r *reckoning) told(w *Walk) bool { return w.told == len(r.all) }
 
-// narrows reports whether the walk can leave documents out.
-func (w *Walk) narrows() bool { return w.Bound > 0 || w.Index.Partial() || w.Index.Spec().Sparse }
+// Narrows reports whether the walk can leave documents out.
+func (w *Walk) Narrows() bool {
+	return w.Bound > 0 || w.Inner != nil || w.Index.Partial() || w.Index.Spec().Sparse
+}
 
 // bounds are the keys that the comparisons leave to a field, and how many of them these
 // tell exactly; nil: any. Where documents have arrays two comparisons may hold for

@@ -84,6 +84,21 @@ func (g *Grouping) Ordered() bool {
 	})
 }
 
+// TakesFirstBy reports whether the groups are the values of a path, and have nothing but $first accumulators.
+func (g *Grouping) TakesFirstBy(path string) bool {
+	other := slices.ContainsFunc(g.fields, func(a *Accumulator) bool { return a.op.name != "$first" })
+	return g.before == nil && g.id.shape == shapeField && g.id.path.text == path && !other
+}
+
+// IgnoresDuplicates reports whether a document changes nothing if an earlier one had the same values in the
+// fields that the grouping reads.
+func (g *Grouping) IgnoresDuplicates() bool {
+	other := slices.ContainsFunc(g.fields, func(a *Accumulator) bool {
+		return a.op.name != "$min" && a.op.name != "$max" || a.of.shape != shapeField
+	})
+	return g.before == nil && g.id.shape == shapeField && !other
+}
+
 // Groups gathers the groups of documents. It is for one goroutine.
 type Groups struct {
 	// Overflow is called after each row of a grouping that unwinds, and may Flush the groups. If it is nil,
@@ -94,6 +109,7 @@ type Groups struct {
 	place map[string]int // in all, by key
 	all   []group
 	size  int
+	fixed int // of size: the part that partials do not have
 
 	m    matcher // for one document after the other
 	rows int     // that the current document was unwound into
@@ -112,6 +128,7 @@ type pushedList struct {
 const (
 	maxWritten      = 4096
 	maxWrittenBytes = 64
+	maxSumState     = 64 // bytes
 )
 
 type group struct {
@@ -130,6 +147,22 @@ func (g *Groups) Len() int { return len(g.all) }
 
 // Size is about how many bytes the groups take.
 func (g *Groups) Size() int { return g.size }
+
+// Weight is about how many bytes the partials of the groups have, and at least a quarter of Size.
+func (g *Groups) Weight() int { return max(g.size-g.fixed, g.size/4) }
+
+// Adopt takes all groups from another gathering, if this one has none. It reports whether it has done so.
+func (g *Groups) Adopt(from *Groups) bool {
+	if len(g.all) > 0 || g.by != from.by {
+		return false
+	}
+	g.all, from.all = from.all, g.all
+	g.place, from.place = from.place, g.place
+	g.written, from.written = from.written, g.written
+	g.size, g.fixed = from.size, from.fixed
+	from.size, from.fixed = 0, 0
+	return true
+}
 
 // Add takes a document.
 func (g *Groups) Add(body doc.Raw, meta doc.Meta) error {
@@ -205,7 +238,8 @@ func (g *Groups) Flush() error {
 			}
 		}
 	}
-	g.all, g.size, g.place, g.written = nil, 0, map[string]int{}, map[string]int{}
+	g.size, g.fixed = 0, 0
+	g.all, g.place, g.written = nil, map[string]int{}, map[string]int{}
 	return nil
 }
 
@@ -249,6 +283,7 @@ func (g *group) named(id doc.Raw) {
 func (g *Groups) begin(key string, id doc.Raw) (*group, error) {
 	one := group{key: key, id: id, tallies: make([]tally, len(g.by.fields))}
 	g.size += 2*len(key) + len(id) + 120
+	g.fixed += len(key) + 110
 	for i, a := range g.by.fields {
 		t, err := a.tally(id)
 		if err != nil {
@@ -256,6 +291,9 @@ func (g *Groups) begin(key string, id doc.Raw) (*group, error) {
 		}
 		one.tallies[i] = t
 		g.size += t.size() + 16
+		if _, isSum := t.(*sumTally); isSum {
+			g.fixed += t.size() + 16 - maxSumState
+		}
 	}
 	g.place[key] = len(g.all)
 	g.all = append(g.all, one)

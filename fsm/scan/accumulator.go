@@ -2,7 +2,6 @@ package scan
 
 import (
 	"bytes"
-	"cmp"
 	"container/heap"
 	"maps"
 	"slices"
@@ -21,7 +20,10 @@ type Position struct {
 
 // Compare orders positions.
 func (p Position) Compare(o Position) int {
-	return cmp.Or(bytes.Compare(p.Key, o.Key), strings.Compare(p.ID, o.ID))
+	if c := bytes.Compare(p.Key, o.Key); c != 0 {
+		return c
+	}
+	return strings.Compare(p.ID, o.ID)
 }
 
 // Match is a document that satisfies the filter.
@@ -85,6 +87,18 @@ func (a *Accumulator) add(m Match) {
 	}
 }
 
+// addAll inserts the matches that are admitted.
+func (a *Accumulator) addAll(matches []Match) {
+	a.Matches = slices.Grow(a.Matches, max(0, min(len(matches), a.First-len(a.Matches))))
+	for i := range matches {
+		if m := &matches[i]; a.admits(m.Position) {
+			a.add(*m)
+		} else {
+			a.Truncated = true
+		}
+	}
+}
+
 // fitResponse drops matches until a response can carry the rest. The accumulator is then full,
 // because a later document would take the place of a dropped one that precedes it.
 func (a *Accumulator) fitResponse() {
@@ -120,8 +134,11 @@ func (a *Accumulator) addValue(key []byte, value doc.Raw) {
 	a.Size += len(value) - len(old)
 }
 
-// Merge adds what another accumulator holds. Only merging groups can fail.
+// Merge adds what another accumulator holds, and may take its groups away. Only merging groups can fail.
 func (a *Accumulator) Merge(from *Accumulator) error {
+	if a.Groups != nil && from.Groups != nil && a.Groups.Adopt(from.Groups) {
+		a.Size = a.Groups.Weight()
+	}
 	for _, group := range from.partialGroups() {
 		if a.Groups == nil {
 			a.Partial, a.Size = append(a.Partial, group), a.Size+len(group)
@@ -130,17 +147,10 @@ func (a *Accumulator) Merge(from *Accumulator) error {
 		if err := a.Groups.Merge(group); err != nil {
 			return err
 		}
-		a.Size = a.Groups.Size()
+		a.Size = a.Groups.Weight()
 	}
 	a.Count, a.Skipped = a.Count+from.Count, a.Skipped+from.Skipped
-	a.Matches = slices.Grow(a.Matches, max(0, min(len(from.Matches), a.First-len(a.Matches))))
-	for i := range from.Matches {
-		if m := &from.Matches[i]; a.admits(m.Position) {
-			a.add(*m)
-		} else {
-			a.Truncated = true
-		}
-	}
+	a.addAll(from.Matches)
 	for key, value := range from.values {
 		a.addValue([]byte(key), value)
 	}
@@ -162,9 +172,31 @@ func (a *Accumulator) partialGroups() []doc.Raw {
 
 // Sorted returns the matches in order. Nothing may be added afterwards.
 func (a *Accumulator) Sorted() []Match {
-	slices.SortFunc(a.Matches, func(a, b Match) int { return a.Compare(b.Position) })
+	sortMatches(a.Matches)
 	a.last = len(a.Matches) - 1
 	return a.Matches
+}
+
+// sortMatches sorts by position. Matches are large, so it sorts their numbers, and then moves each match once.
+func sortMatches(all []Match) {
+	if len(all) <= fewDocuments {
+		slices.SortFunc(all, func(a, b Match) int { return a.Compare(b.Position) })
+		return
+	}
+	from := make([]int32, len(all))
+	for i := range from {
+		from[i] = int32(i)
+	}
+	slices.SortFunc(from, func(a, b int32) int { return all[a].Compare(all[b].Position) })
+	for start := range all {
+		first, at := all[start], start
+		for int(from[at]) != start {
+			next := int(from[at])
+			all[at], from[at] = all[next], int32(at)
+			at = next
+		}
+		all[at], from[at] = first, int32(at)
+	}
 }
 
 // AppendValues appends the distinct values in their order, each as a body.

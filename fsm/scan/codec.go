@@ -68,7 +68,7 @@ func (q *Request) AppendPeer(b []byte) []byte {
 		encodePart(q.Filter), encodePart(q.Sort), encodePart(q.Fields), values, encodePart(q.Update))
 	b = appendStrings(appendNumbers(b, uint64(len(q.Except))), q.Except...)
 	a := &q.Access
-	b = appendStrings(append(b, packFlags(a.RequireIndex, a.Unordered, a.Bare, a.Explain, a.PlanOnly, q.Rules != nil, !a.Static)), a.Hint)
+	b = appendStrings(append(b, packFlags(a.RequireIndex, a.Unordered, a.Bare, a.Explain, a.PlanOnly, q.Rules != nil, !a.Static, a.FirstOfEach)), a.Hint)
 	b = appendNumbers(b, uint64(len(a.Indexes)))
 	for _, n := range a.Indexes {
 		b = appendNumbers(b, uint64(n))
@@ -103,7 +103,7 @@ func (q *Request) DecodePeer(b []byte) error {
 		q.Except = append(q.Except, d.Text(api.MaxIDBytes))
 	}
 	a, restricted, learns := &q.Access, false, false
-	unpackFlags(d.U8(), &a.RequireIndex, &a.Unordered, &a.Bare, &a.Explain, &a.PlanOnly, &restricted, &learns)
+	unpackFlags(d.U8(), &a.RequireIndex, &a.Unordered, &a.Bare, &a.Explain, &a.PlanOnly, &restricted, &learns, &a.FirstOfEach)
 	a.Static = !learns // a released gateway relies on static plans
 	a.Hint = d.Text(api.MaxIndexNameBytes)
 	for range d.Count(1, api.MaxIndexes) {

@@ -1,21 +1,25 @@
 package scan
 
 import (
+	"bytes"
 	"context"
+	"slices"
 
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/plan"
 )
 
-// skipsEntries reports whether the plan is a distinct from the keys of an index with one entry per document.
-// Entries that agree in the fields that the query reads then add nothing to the first of them.
+// skipsEntries reports whether the plan reads the keys of an index with one entry per document, for a distinct or for
+// groups that ignore duplicates. Entries that agree in the fields that the query reads add nothing to the first of them.
 func (x *execution) skipsEntries() bool {
-	if x.q.Values == nil || x.Cover == nil || len(x.Walks) != 1 {
+	ignoresDuplicates := x.q.Values != nil || x.q.Grouping != nil && x.q.Grouping.IgnoresDuplicates()
+	if !ignoresDuplicates || x.Cover == nil || len(x.Walks) != 1 {
 		return false
 	}
 	w := &x.Walks[0]
-	return !w.Dense && w.Index.Traits&(index.Many|index.Wild) == 0 && len(w.Index.Spec().Include) == 0
+	return !w.Dense && w.Inner == nil && w.Index.Traits&(index.Many|index.Wild) == 0 && len(w.Index.Spec().Include) == 0
 }
 
 // walkDistinct is walk for such a plan.
@@ -41,6 +45,36 @@ func (x *execution) walkDistinct(ctx context.Context, fn func(fsm.IndexEntry) (m
 		if err := x.storage.SkipEntries(0, w.Index, keys, visit); err != nil || !more {
 			return err
 		}
+	}
+	return nil
+}
+
+// walkInner is walk for a plan that bounds the second field of an index, but not the first. It finds each value of
+// the first field with a seek, and then reads the inner ranges behind that value.
+func (x *execution) walkInner(w *plan.Walk, visit func(e fsm.IndexEntry, inRange bool) (more bool)) error {
+	more := true
+	for rest := index.All; more && x.withinBudget(); {
+		var first []byte
+		err := x.storage.Entries(0, w.Index, rest, false, func(e fsm.IndexEntry) bool {
+			first = bytes.Clone(w.Index.Prefix(e.Key, 1))
+			more = visit(e, false)
+			return false
+		})
+		if err != nil || first == nil {
+			return err
+		}
+		for i := 0; i < len(w.Inner) && more; i++ {
+			keys := w.Inner[i]
+			keys.From, keys.To = slices.Concat(first, keys.From), slices.Concat(first, keys.To)
+			err = x.storage.Entries(0, w.Index, keys, false, func(e fsm.IndexEntry) bool {
+				more = visit(e, true)
+				return more
+			})
+			if err != nil {
+				return err
+			}
+		}
+		rest = index.Range{From: index.After(first), To: index.All.To}
 	}
 	return nil
 }

@@ -25,6 +25,8 @@ type Storage interface {
 	Get(k fsm.ReadKey, version uint64) (api.Document, error)
 	Iterate(in int, after string, reverse bool, fn func(api.Document) (more bool)) error
 	ByPartition(in int, after, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) error
+	Unordered(in int, after, before string, fn func(*api.Document) (more bool)) error
+	IDAfter(in int, after string, reverse bool, docs, bytes int) (string, error)
 	InColumns(in int) (bool, error)
 	Indexes(in int) (indexes []plan.Index, docs uint64, err error)
 	Plans() *plan.Cache
@@ -194,7 +196,7 @@ func (x *execution) choosePlan() error {
 		return nil
 	}
 	// The column cache replaces a plan that reads all documents, or all entries of a complete index.
-	all := len(x.Walks) == 0 || len(x.Walks) == 1 && x.Walks[0].Bound == 0 && !x.Walks[0].Index.Partial() && !x.Walks[0].Index.Spec().Sparse
+	all := len(x.Walks) == 0 || len(x.Walks) == 1 && !x.Walks[0].Narrows()
 	if x.forced || !all || a.PlanOnly || x.skipsEntries() {
 		return nil
 	}
@@ -270,7 +272,7 @@ func (x *execution) question(docs uint64) plan.Question {
 		if q.Sort.OnlyNatural() { // a scan that sorts would be repeated for each page of a long result
 			p.First = min(p.First, MaxKeys)
 		}
-		p.InOrder = !a.Unordered && q.After == ""
+		p.InOrder, p.FirstOfEach = !a.Unordered && q.After == "", a.FirstOfEach
 	}
 	p.Bare = q.aggregates() || q.NoBody || a.Bare && q.Fields != nil
 	q.restrict(&p)
@@ -325,7 +327,7 @@ func (q *Request) shapes(filter *query.Filter) (static, lesson uint64) {
 		_, _ = h.Write(part)
 		_, _ = h.Write([]byte{0})
 	}
-	flags := packFlags(a.RequireIndex, a.Bare, q.NoBody, q.In.Prefix != "", a.Unordered, len(q.Past.Key) > 0, q.Rules.ConcealsFields())
+	flags := packFlags(a.RequireIndex, a.Bare, q.NoBody, q.In.Prefix != "", a.Unordered, len(q.Past.Key) > 0, q.Rules.ConcealsFields(), a.FirstOfEach)
 	_, _ = h.Write([]byte{byte(q.Want), byte(q.In.Collection), byte(q.In.Collection >> 8), flags})
 	for _, n := range a.Indexes {
 		_, _ = h.Write([]byte{byte(n), byte(n >> 8)})

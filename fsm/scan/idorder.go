@@ -15,6 +15,25 @@ type idRange struct{ after, before string }
 
 func (r idRange) has(id string) bool { return r.after < id && id < r.before }
 
+func (r idRange) empty() bool { return r.after >= r.before }
+
+// start is where a scan of the range begins.
+func (r idRange) start(reverse bool) string {
+	if reverse {
+		return r.before
+	}
+	return r.after
+}
+
+// cut divides the range above one of its IDs, and returns the parts in the order of a scan.
+func (r idRange) cut(id string, reverse bool) (first, rest idRange) {
+	low, high := idRange{r.after, id + "\x00"}, idRange{id, r.before}
+	if reverse {
+		return high, low
+	}
+	return low, high
+}
+
 // sortedIDs divides the IDs into ranges, in the order of a sort by _id. Storage has all strings first, and
 // a sort has them between the numbers and the objects. Within a range, both have the same order.
 var sortedIDs = func() [3]idRange {
@@ -28,13 +47,22 @@ var emptyString = idRange{doc.EmptyID[:len(doc.EmptyID)-1], doc.EmptyID + "\x00"
 // boundKinds are those of the values that are only compared with values of their own range.
 var boundKinds = []doc.Kind{doc.KindInt, doc.KindFloat, doc.KindDecimal, doc.KindString, doc.KindObjectID, doc.KindTime}
 
+// lateKinds are the other kinds that sort after the strings. A comparison with one selects its range, but no part of it.
+var lateKinds = []doc.Kind{doc.KindMap, doc.KindBytes, doc.KindBinary, doc.KindBool, doc.KindMongoTime}
+
 // narrowIDs removes from ranges most IDs that fail the filter's comparisons of _id.
 func narrowIDs(ranges []idRange, a *query.Ask) []idRange {
 	for i := 0; a.Kind == query.AskAll && i < len(a.Of); i++ {
 		ranges = narrowIDs(ranges, &a.Of[i])
 	}
 	lower, upper := a.Kind == query.AskGreater || a.Kind == query.AskGreaterOrEqual, a.Kind == query.AskLess || a.Kind == query.AskLessOrEqual
-	if !lower && !upper || a.Path != doc.FieldID || !slices.Contains(boundKinds, a.In[0].Kind()) {
+	if !lower && !upper || a.Path != doc.FieldID {
+		return ranges
+	}
+	if slices.Contains(lateKinds, a.In[0].Kind()) {
+		return intersect(ranges, sortedIDs[2:])
+	}
+	if !slices.Contains(boundKinds, a.In[0].Kind()) {
 		return ranges
 	}
 	id, err := doc.IDOf(a.In[0])
@@ -54,13 +82,16 @@ func narrowIDs(ranges []idRange, a *query.Ask) []idRange {
 	if upper && !doc.IsTypedID(id) {
 		admitted = append(admitted, emptyString)
 	}
-	var both []idRange
+	return intersect(ranges, admitted)
+}
+
+func intersect(ranges, admitted []idRange) (both []idRange) {
 	for _, have := range ranges {
 		for _, r := range admitted {
 			both = append(both, idRange{max(have.after, r.after), min(have.before, r.before)})
 		}
 	}
-	return slices.DeleteFunc(both, func(r idRange) bool { return r.after >= r.before })
+	return slices.DeleteFunc(both, idRange.empty)
 }
 
 func rangeOf(id string) int {
@@ -89,17 +120,27 @@ func idsBetween(first, last string, reverse bool) []idRange {
 }
 
 // readByID is the part of scanSorted that reads the collection itself, for a sort by _id.
-func (s *sortedScan) readByID(ctx context.Context) (err error) {
+func (s *sortedScan) readByID(ctx context.Context) error {
 	q, out := s.q, s.out
 	out.Truncated = q.Until.ID != ""
 	ask, _ := q.Filter.Ask()
+	if s.outgrowsOptimistic() {
+		return fsm.ErrGlance
+	}
 	more := true
 	for _, r := range narrowIDs(idsBetween(q.Past.ID, q.Until.ID, s.Reverse), &ask) {
-		start := r.after
-		if s.Reverse {
-			start = r.before
+		r, stop, err := s.scanWindows(ctx, r, s.Reverse)
+		if err != nil {
+			return err
 		}
-		err = s.storage.Iterate(0, start, s.Reverse, func(d api.Document) bool {
+		if stop {
+			s.ended, s.paused = out.Full(), !out.Full()
+			return nil
+		}
+		if r.empty() {
+			continue
+		}
+		err = s.storage.Iterate(0, r.start(s.Reverse), s.Reverse, func(d api.Document) bool {
 			if !r.has(d.ID) {
 				return false
 			}
@@ -117,8 +158,8 @@ func (s *sortedScan) readByID(ctx context.Context) (err error) {
 			return more
 		})
 		if err != nil || !more {
-			break
+			return err
 		}
 	}
-	return err
+	return nil
 }

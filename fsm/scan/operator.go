@@ -87,7 +87,7 @@ func (o grouping) push(ctx context.Context, r *row) error {
 	if err := o.out.Groups.AddContext(ctx, bodyOf(&r.Document), MetaOf(&r.Document)); err != nil {
 		return failedOn(r.ID, "group", err)
 	}
-	o.out.Count, o.out.Size = o.out.Count+1, o.out.Groups.Size()
+	o.out.Count, o.out.Size = o.out.Count+1, o.out.Groups.Weight()
 	if o.out.Size > 2*resultBytes {
 		return api.Refuse(api.CodeQueryTooLarge, "%s: the groups have more than %d MiB (narrow the filter, or group by something coarser)", ShowID(r.ID), 2*resultBytes>>20)
 	}

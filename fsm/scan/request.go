@@ -23,7 +23,7 @@ const (
 	MaxKeys       = 1000    // documents that it looks up by ID
 	MaxFirst      = 100_000 // documents that a find returns
 	MaxChunkDocs  = 2_000   // documents that a chunk has
-	MaxAggregated = 8 << 20 // memory of groups or distinct values, after which it ends
+	MaxAggregated = 8 << 20 // of distinct values, or query.Groups.Weight, after which it ends
 
 	defaultExamined = 20_000
 	defaultBytes    = 4 << 20
@@ -91,6 +91,7 @@ type Access struct {
 	RequireIndex bool     // reject a collection scan
 	Unordered    bool     // a scan in sort order was abandoned by an earlier request
 	Bare         bool     // versions and times of projected documents are not needed
+	FirstOfEach  bool     // api.FindRequest.FirstOfEach
 	Explain      bool
 	PlanOnly     bool
 	Static       bool   // neither use nor change what the planner has learned

@@ -2,7 +2,6 @@ package scan
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -15,6 +14,9 @@ import (
 
 // maxRun is how many entries with one sort key are put in order at a time.
 const maxRun = 1024
+
+// stepsBeforeSeek is how many unwanted entries a scan reads before it seeks past the others.
+const stepsBeforeSeek = 8
 
 // sortedScan finds the first documents of a sort in an index that has the sort's order, or for a
 // sort by _id in the collection itself (idorder.go).
@@ -31,6 +33,12 @@ type sortedScan struct {
 	run       []candidate // with the sort key key
 	key, next []byte
 
+	// With Access.FirstOfEach. A value is the prefix of an entry up to the sort's first field.
+	value   []byte // of the run
+	matched bool   // a document of the run is in the result
+	served  []byte // the last value that has a document in the result
+	passed  int    // entries with that value since
+
 	// Why the scan has stopped: it is too expensive, it has all that is wanted, or its time is up.
 	slow, ended, paused bool
 }
@@ -38,7 +46,7 @@ type sortedScan struct {
 // scanSorted runs a sortedScan. If that takes too long, it finds nothing and marks the plan as abandoned.
 func (x *execution) scanSorted(ctx context.Context) (err error) {
 	q, out := x.q, x.out
-	out.MaxBytes = cmp.Or(q.MaxBytes, defaultBytes)
+	out.MaxBytes = x.responseBytes()
 	s := sortedScan{execution: x, skip: q.Skip}
 	if len(x.Walks) == 0 {
 		err = s.readByID(ctx)
@@ -64,14 +72,19 @@ func (s *sortedScan) readIndex(ctx context.Context) error {
 	if s.ties = s.HasTies(s.q.Sort); s.ties && len(past) > 0 {
 		past, s.skip = s.EntryPart(past), 0
 	}
-	for _, r := range s.Behind(past) {
-		err := s.storage.Entries(0, s.Walks[0].Index, r, s.Reverse, func(e fsm.IndexEntry) bool {
+	for keys := s.Behind(past); len(keys) > 0; {
+		err := s.storage.Entries(0, s.Walks[0].Index, keys[0], s.Reverse, func(e fsm.IndexEntry) bool {
 			more = s.visit(ctx, &e)
-			return more
+			return more && s.passed < stepsBeforeSeek
 		})
 		if err != nil || !more {
 			return err
 		}
+		if s.passed < stepsBeforeSeek {
+			keys = keys[1:]
+			continue
+		}
+		keys, s.passed = s.Beyond(keys, s.served), 0
 	}
 	s.flush(ctx)
 	return nil
@@ -92,6 +105,11 @@ func (s *sortedScan) visit(ctx context.Context, e *fsm.IndexEntry) bool {
 		if s.ended || s.paused {
 			return false
 		}
+		s.noteValue(e.Key)
+	}
+	if s.served != nil && bytes.HasPrefix(e.Key, s.served) {
+		s.passed++
+		return true
 	}
 	s.slow = s.tooMany()
 	if s.slow || s.ran.Entries[0]%64 == 1 && !s.inTime(ctx) || !s.withinBudget() {
@@ -120,6 +138,20 @@ func (s *sortedScan) visit(ctx context.Context, e *fsm.IndexEntry) bool {
 		s.skip = 0 // the place of a document among the matches is unknown from here on
 	}
 	return len(s.run) < maxRun || s.flush(ctx)
+}
+
+// noteValue ends a run for Access.FirstOfEach, and begins the one of an entry.
+func (s *sortedScan) noteValue(entry []byte) {
+	if !s.q.Access.FirstOfEach {
+		return
+	}
+	if s.matched || mutant.On(mutant.FirstUnmatched) && s.value != nil {
+		s.served, s.matched, s.passed = append(s.served[:0], s.value...), false, 0
+	}
+	s.value = append(s.value[:0], s.SortPrefix(entry)...)
+	if !bytes.Equal(s.value, s.served) {
+		s.passed = 0
+	}
 }
 
 // inTime reports whether the scan may continue. One that has found nothing in its time is abandoned.
@@ -166,10 +198,17 @@ func (s *sortedScan) flush(ctx context.Context) bool {
 			return false
 		}
 		var d api.Document
+		before := out.Count
 		if d, s.err = s.fetch(c); s.err != nil || !s.push(ctx, &d) {
 			return false
 		}
 		out.fitResponse()
+		if s.q.Access.FirstOfEach && out.Count > before {
+			s.matched = true
+			if !s.ties {
+				break
+			}
+		}
 	}
 	return true
 }

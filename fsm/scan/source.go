@@ -19,7 +19,7 @@ import (
 
 // Sources differ in the order of their documents, and so in where the next request resumes:
 //
-//	scanByID        ID order               after Result.After, with any plan
+//	scanByID        ID order, or windows   after Result.After, with any plan
 //	scanPartitions  one partition at a time  at Result.Passed; inside a partition, with a collection scan only
 //	scanEntries     index order            nowhere: it finishes, or starts over in ID order
 //	scanSorted      sort order             after the last match
@@ -27,6 +27,8 @@ import (
 const (
 	// maxIntersected bounds the IDs that an index intersection holds in memory.
 	maxIntersected = 200_000
+	// maxGrouped bounds the documents that a request groups. The more they are, the fewer partial groups the gateway merges.
+	maxGrouped = 1_000_000
 	// fewDocuments is the initial capacity for candidates and matches.
 	fewDocuments = 12
 )
@@ -45,22 +47,7 @@ func (x *execution) scanByID(ctx context.Context) error {
 		}
 	}
 	if len(x.Walks) == 0 && x.q.Keys == nil {
-		ask, _ := x.q.Filter.Ask()
-		more := true
-		for _, ids := range narrowIDs([]idRange{{x.q.After, "\xff"}}, &ask) {
-			err := x.storage.Iterate(0, ids.after, false, func(d api.Document) bool {
-				if !ids.has(d.ID) {
-					return false
-				}
-				x.ran.Docs++
-				more = x.withinBudget() && x.pushByID(ctx, d)
-				return more
-			})
-			if err != nil || !more {
-				return err
-			}
-		}
-		return nil
+		return x.scanCollection(ctx)
 	}
 	if truncated && x.q.Optimistic && (x.q.Sort != nil || x.q.aggregates()) {
 		return fsm.ErrGlance
@@ -85,6 +72,49 @@ func (x *execution) scanByID(ctx context.Context) error {
 	return nil
 }
 
+// scanCollection examines the documents after Request.After, in ID order.
+func (x *execution) scanCollection(ctx context.Context) error {
+	if x.outgrowsOptimistic() {
+		return fsm.ErrGlance
+	}
+	ask, _ := x.q.Filter.Ask()
+	more := true
+	for _, ids := range narrowIDs([]idRange{{x.q.After, "\xff"}}, &ask) {
+		if x.q.Sort == nil {
+			var err error
+			if ids, x.out.More, err = x.scanWindows(ctx, ids, false); err != nil || x.out.More {
+				return err
+			}
+		}
+		if ids.empty() {
+			continue
+		}
+		err := x.storage.Iterate(0, ids.after, false, func(d api.Document) bool {
+			if !ids.has(d.ID) {
+				return false
+			}
+			x.ran.Docs++
+			more = x.withinBudget() && x.pushByID(ctx, d)
+			return more
+		})
+		if err != nil || !more {
+			return err
+		}
+	}
+	return nil
+}
+
+// outgrowsOptimistic reports whether an optimistic scan in ID order is certain to examine too many documents.
+func (x *execution) outgrowsOptimistic() bool {
+	q := x.q
+	whole := q.After == "" && q.Past.ID == "" && q.In.Prefix == "" && !bytes.Contains(q.Filter.Raw(), []byte(doc.FieldID))
+	if !q.Optimistic || q.At != 0 || !whole || q.First <= fsm.MaxScanned || len(q.In.Partitions) <= 1 {
+		return false
+	}
+	docs, _, err := x.storage.Count(0)
+	return err == nil && docs > fsm.MaxScanned
+}
+
 // pushByID is push for a source in ID order. It ends the request at its limits.
 func (x *execution) pushByID(ctx context.Context, d api.Document) bool {
 	q, out := x.q, x.out
@@ -105,10 +135,12 @@ func (x *execution) pushByID(ctx context.Context, d api.Document) bool {
 	return !out.More
 }
 
+func (x *execution) responseBytes() int { return cmp.Or(x.q.MaxBytes, defaultBytes) }
+
 // responseIsFull reports whether a document must be left to the next request.
 func (x *execution) responseIsFull(d *api.Document) bool {
 	size := x.out.Size
-	return size > 0 && (size >= cmp.Or(x.q.MaxBytes, defaultBytes) || size+len(d.Body) > resultBytes)
+	return size > 0 && (size >= x.responseBytes() || size+len(d.Body) > resultBytes)
 }
 
 func (x *execution) omits(id string) bool {
@@ -121,6 +153,10 @@ func (x *execution) omits(id string) bool {
 func (x *execution) scanPartitions(ctx context.Context) error {
 	out, current, last := x.out, placement.PartitionID(0), ""
 	out.After = x.q.After
+	most := x.maxExamined()
+	if x.q.Grouping != nil && x.q.MaxExamined == 0 {
+		most = maxGrouped
+	}
 	return x.storage.ByPartition(0, x.q.After, x.q.Inside, func(p placement.PartitionID, d *api.Document) bool {
 		full := out.Size > MaxAggregated
 		if x.q.Sort != nil {
@@ -128,9 +164,9 @@ func (x *execution) scanPartitions(ctx context.Context) error {
 		}
 		switch {
 		case out.Examined == 0:
-		case p != current && (out.Examined >= x.maxExamined() || full || x.timeIsUp()):
+		case p != current && (out.Examined >= most || full || x.timeIsUp()):
 			out.More, out.Passed = true, current+1
-		case p == current && (out.Examined >= 8*x.maxExamined() || full || out.Examined%64 == 0 && (x.timeIsUp() || ctx.Err() != nil)):
+		case p == current && (out.Examined >= 8*most || full || out.Examined%64 == 0 && (x.timeIsUp() || ctx.Err() != nil)):
 			out.More, out.Passed, out.Inside = true, current, last
 		}
 		if out.More {
@@ -211,6 +247,9 @@ func (x *execution) walk(ctx context.Context, i int, fn func(fsm.IndexEntry) (mo
 	}
 	if w.Dense {
 		return x.walkDense(w.Index, keys, visit)
+	}
+	if w.Inner != nil {
+		return x.walkInner(w, visit)
 	}
 	for n := 0; n < len(keys) && more && err == nil; n++ {
 		err = x.storage.Entries(0, w.Index, keys[n], false, func(e fsm.IndexEntry) bool { return visit(e, true) })

@@ -93,3 +93,40 @@ func TestUnwindAtShards(t *testing.T) {
 		}
 	}
 }
+
+// A $group that takes the first document of each value of the sort reads little more than those from an index.
+func TestFirstOfEach(t *testing.T) {
+	c := NewFakeCluster(t, 1, 2)
+	for from := 0; from < 3000; from += 500 {
+		req := &api.WriteRequest{Collection: "readings"}
+		for i := from; i < from+500; i++ {
+			device := []string{`"device":null,`, "", `"device":1,`, `"device":2,`, `"device":"a",`, `"device":"b",`}[i%6]
+			body := fmt.Sprintf(`{%s"site":%d,"at":%d,"value":%d}`, device, i/6%2, i*7919%1000, i)
+			req.Items = append(req.Items, api.WriteItem{Op: api.OpPut, ID: fmt.Sprint(i), Body: rawJSON(t, body)})
+		}
+		if _, err := c.Write("n1", req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.CreateIndex(t, "readings", By("device", "-at"))
+	c.CreateIndex(t, "readings", By("site", "device", "at"))
+	const group = `{"$group":{"_id":"$device","value":{"$first":"$value"}}},{"$sort":{"_id":1}}`
+	for _, first := range []string{
+		`{"$sort":{"device":1,"at":-1}}`,
+		`{"$sort":{"device":-1,"at":1}}`,
+		`{"$sort":{"device":1}}`,
+		`{"$match":{"device":{"$in":[1,"b"]}}},{"$sort":{"device":-1,"at":1}}`,
+		`{"$match":{"site":1}},{"$sort":{"device":1,"at":1}}`,
+		`{"$match":{"value":{"$mod":[5,0]}}},{"$sort":{"device":1,"at":-1}}`,
+	} {
+		want := observeQuery(t, sessionAt(c, "n1"), pipelineOver(t, "readings", `[`+first+`,{"$limit":3000},`+group+`]`), func(*api.FindRequest) {})
+		var sent api.FindRequest
+		got := observeQuery(t, sessionAt(c, "n1"), pipelineOver(t, "readings", `[`+first+`,`+group+`]`), func(req *api.FindRequest) { sent = *req })
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: %s differs without the limit: %s", first, want, got)
+		}
+		if _, page, err := c.Find(t.Context(), "n1", &sent); err != nil || page.Cost.Docs > 150 {
+			t.Errorf("%s: the cost is %+v, %v", first, page.Cost, err)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -183,14 +184,14 @@ func (b *backend) ComparesExactly(collection string) bool {
 // findPage joins the parts of one response, and retries transient errors.
 func findPage(ctx context.Context, req *api.FindRequest, find findFunc) (api.FindPage, error) {
 	return RetryRead(ctx, func() (*api.FindPage, *api.Error) {
-		var docs []api.Document
+		var parts [][]api.Document
 		attempt := *req // the permission check may narrow it
 		last, e := find(ctx, &attempt, func(part api.Message) error {
-			docs = append(docs, part.(*api.FindPage).Docs...)
+			parts = append(parts, part.(*api.FindPage).Docs)
 			return nil
 		})
-		if e == nil && docs != nil {
-			last.Docs = append(docs, last.Docs...)
+		if e == nil && parts != nil {
+			last.Docs = slices.Concat(append(parts, last.Docs)...)
 		}
 		return last, e
 	})

@@ -229,6 +229,9 @@ func TestFindByIndex(t *testing.T) {
 // group is what documents are grouped by, and what is gathered of them.
 func (r anything) group() string {
 	path := r.of("n", "city", "in.a", "tags")
+	if r.IntN(3) == 0 { // ignores duplicates
+		return fmt.Sprintf(`{"_id":"$%s"%s}`, path, r.of("", `,"most":{"$max":"$n"}`, `,"least":{"$min":"$city"}`))
+	}
 	return fmt.Sprintf(`{"_id":%s,"count":{"$count":{}},"sum":{"$sum":"$n"},%s}`, r.of(`null`, `"$city"`, `"$n"`, `"$in.a"`, `"$tags"`, `{"c":"$city","n":{"$gt":["$n",5]}}`, `{"$type":"$in.a"}`),
 		r.of(`"most":{"$max":"$`+path+`"}`, `"mean":{"$avg":"$`+path+`"}`, `"least":{"$min":"$`+path+`"}`, `"with":{"$sum":{"$cond":[{"$isArray":"$`+path+`"},1,0]}}`, `"first":{"$min":"$_id"}`))
 }

@@ -39,6 +39,8 @@ func (f *findExecution) checkParts() *api.Error {
 		return api.Refuse(api.CodeBadRequest, "%s: only a query without a sort and a cursor begins behind an ID", subj)
 	case q.Tail && (q.Want != api.WantDocuments || len(q.Sort)+len(q.Rank)+len(q.After)+len(q.Own) > 0 || q.Level != api.LevelStrict || q.Narrow || q.ByID):
 		return api.Refuse(api.CodeBadRequest, "%s: a tail returns documents in insertion order, and has no sort, search, read level or transaction", subj)
+	case q.FirstOfEach && (q.Want != api.WantDocuments || len(q.Sort) == 0 || q.Skip != 0):
+		return api.Refuse(api.CodeBadRequest, "%s: a query for the first document of each value returns documents, and has a sort and no skip", subj)
 	case q.Level > api.LevelStale:
 		return api.Refuse(api.CodeUnsupported, "%s: this server does not know the read level %d (upgrade it)", subj, q.Level)
 	case q.Level != api.LevelStrict && q.AtTime != 0:
@@ -174,7 +176,7 @@ const noIndex = api.Natural
 // allowedAccess lists the indexes that the query may use.
 func (f *findExecution) allowedAccess() (scan.Access, *api.Error) {
 	q, subj := f.want, router.Subject{Collection: f.want.Collection}
-	a := scan.Access{Explain: q.Explain, PlanOnly: q.Explain && q.PlanOnly}
+	a := scan.Access{Explain: q.Explain, PlanOnly: q.Explain && q.PlanOnly, FirstOfEach: q.FirstOfEach}
 	if q.Bare && f.query.Fields != nil {
 		_, a.Bare = f.query.Fields.Paths() // other projections may show the version and times
 	}

@@ -58,6 +58,7 @@ type Ask struct {
 	Fields       []string // these fields at the top of documents are enough; nil: all are wanted
 	Rank         doc.Raw  // api.FindRequest.Rank
 	Meta         bool     // the documents carry their $meta values
+	FirstOfEach  bool     // api.FindRequest.FirstOfEach
 
 	Uses *[]api.IndexUse // if not nil, the store tells how the documents were found
 }

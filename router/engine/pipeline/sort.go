@@ -82,6 +82,7 @@ func (s *storeSorted) Next(ctx context.Context) (doc.Raw, error) {
 	s.trace.chose("the node that was asked sorted all but the first documents")
 	env, all := *s.p.env, s.ask
 	env.Trace, all.Sort, all.Skip, all.Limit = s.trace, nil, 0, 0
+	all.FirstOfEach = false // then some of the first documents come again, after the first of their value
 	if all.Fields != nil {
 		n := needs{names: slices.Clone(all.Fields)}
 		if n.keys(s.ask.Sort); n.all {
@@ -131,7 +132,7 @@ func (s *sorted) item(ctx context.Context) (item, error) {
 			break
 		}
 		key, err := s.key(ctx, d)
-		if err == nil {
+		if err == nil && s.sorter.admits(key) {
 			err = s.sorter.add(key, bytes.Clone(d))
 		}
 		if err != nil {

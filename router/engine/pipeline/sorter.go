@@ -17,6 +17,7 @@ type sorter struct {
 	items  []item
 	size   int
 	files  []*file
+	bound  []byte // a document with this key, or a greater one, is not among the wanted ones; nil: none is known
 
 	merge  merge // after sort
 	at     int
@@ -29,6 +30,9 @@ type item struct {
 	doc doc.Raw
 }
 
+// admits reports whether a document with this key may be among the wanted ones.
+func (s *sorter) admits(key []byte) bool { return s.bound == nil || bytes.Compare(key, s.bound) < 0 }
+
 func (s *sorter) add(key []byte, d doc.Raw) error {
 	s.items = append(s.items, item{key, d})
 	s.size += len(key) + len(d) + 64
@@ -39,6 +43,7 @@ func (s *sorter) add(key []byte, d doc.Raw) error {
 		}
 		clear(s.items[s.most:])
 		s.items = s.items[:s.most]
+		s.bound = s.items[s.most-1].key
 	}
 	if s.memory.fits(s.size) {
 		return nil
@@ -47,7 +52,21 @@ func (s *sorter) add(key []byte, d doc.Raw) error {
 }
 
 func (s *sorter) order() {
-	slices.SortStableFunc(s.items, func(a, b item) int { return bytes.Compare(a.key, b.key) })
+	places := make([]int32, len(s.items)) // slices.SortStableFunc moves each item many times
+	for i := range places {
+		places[i] = int32(i)
+	}
+	slices.SortFunc(places, func(a, b int32) int {
+		if c := bytes.Compare(s.items[a].key, s.items[b].key); c != 0 {
+			return c
+		}
+		return cmp.Compare(a, b)
+	})
+	ordered := make([]item, len(s.items))
+	for i, at := range places {
+		ordered[i] = s.items[at]
+	}
+	copy(s.items, ordered)
 }
 
 func (s *sorter) spill() error {

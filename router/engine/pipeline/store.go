@@ -146,6 +146,7 @@ const pageSize = 25_000
 func (s Collections) Find(collection string, ask Ask) Source {
 	req := s.request(collection, &ask)
 	req.Sort, req.Skip, req.Limit = ask.Sort, uint64(ask.Skip), uint64(ask.Limit)
+	req.FirstOfEach = ask.FirstOfEach
 	if collection == s.Reversed && ask.Sort == nil && ask.Rank == nil {
 		req.Sort = object(api.Natural, int64(-1))
 	}

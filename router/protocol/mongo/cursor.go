@@ -77,6 +77,9 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 	r.array(name)
 	start := len(r.b)
 	c.full = false
+	if most < 0 && r.fits(len(c.waiting)) {
+		r.b = slices.Grow(r.b, len(c.waiting)+len(c.waiting)/16)
+	}
 	for n := 0; (most < 0 || n < most) && !c.ended; n++ {
 		if len(c.waiting) == 0 {
 			c.waiting, c.buffer = nil, 0

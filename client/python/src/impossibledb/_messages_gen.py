@@ -448,6 +448,7 @@ class FindRequest:
     any_order: bool = False
     tail: bool = False
     wait_millis: int = 0
+    first_of_each: bool = False
 
 
 @dataclasses.dataclass(slots=True)
@@ -1294,7 +1295,7 @@ LAYOUTS: dict[type[Any], str] = {
     EventsPage: "[]Event string bool",
     FeedEvent: "bytes uint64 uint32 bool uint32 string uint32 *CollectionInfo Document Document bool string?",
     FindPage: "[]Document bool bytes uint64 uint64 bytes bool []id bool Cost []IndexUse bool []TxnSearch bool?",
-    FindRequest: "string string uint8 bytes bytes bytes bytes string bytes bytes bool []Document uint64 uint64 id bytes uint32 uint32 uint64 string bytes bool string bool bool uint8 uint64 uint64 uint64 bool bytes bool bool uint64 bool string bytes? bool? bool? bool? uint32?",
+    FindRequest: "string string uint8 bytes bytes bytes bytes string bytes bytes bool []Document uint64 uint64 id bytes uint32 uint32 uint64 string bytes bool string bool bool uint8 uint64 uint64 uint64 bool bytes bool bool uint64 bool string bytes? bool? bool? bool? uint32? bool?",
     GetReply: "[]GetResult uint64 Cost",
     GetRequest: "string uint64 bool []id uint64 uint64 bool uint32",
     GetResult: "*Error Document",

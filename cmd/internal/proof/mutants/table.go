@@ -173,6 +173,8 @@ var (
 	dependencies    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestDependenciesAfterAWrite$", seconds: 10}
 	cachedIDs       = catcher{ring: "unit", pkg: "fsm", run: "^TestCachedIDs$|^TestCachedIDsAfterMoves$|^TestScanAfterPartitionLeft$", seconds: 30}
 	followerVotes   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestVoteConfirms$", seconds: 30}
+	windows         = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestScanInWindows$", seconds: 30}
+	firstOfEach     = catcher{ring: "unit", pkg: "router/engine", run: "^TestFirstOfEach$", seconds: 30}
 	smallFinds      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestSmallFind", seconds: 10}
 	columnChanges   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFollowChanges$", seconds: 10}
 	columnParts     = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsOfLargePartitions$", seconds: 10}
@@ -274,6 +276,9 @@ var table = []row{
 	{mutant.KeyRemembered, "what is remembered of an index's key stays when documents get or lose it", smallFinds, `in two looks`, 3},
 	{mutant.CountersUnvalidated, "an optimistic count is not validated", smallFinds, `missed an insert`, 1},
 	{mutant.DistinctSkipsNull, "after a document without the field, distinct skips those with null", smallFinds, `distinct .* differs`, 1},
+	{mutant.WindowIncomplete, "a scan keeps the matches of a window that it has given up", windows, `documents, want`, 1},
+	{mutant.FirstUnmatched, "a scan for the first match of each value skips a value after any entry", firstOfEach, `differs without`, 1},
+	{mutant.PlanOtherOrder, "an index with another collation serves comparisons of strings", plans, `matches and is not found|does not match`, 1},
 	{mutant.IDsStale, "Apply does not add new documents to the cached IDs", cachedIDs, `got .*, want`, 1},
 	{mutant.IDsAddedLate, "a reader caches IDs without those that were inserted while it read", cachedIDs, `got .*, want`, 1},
 	{mutant.IDsOutliveMove, "cached IDs lack the documents of a partition that has arrived", cachedIDs, `got .*, want`, 1},

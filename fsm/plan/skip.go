@@ -1,0 +1,89 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/index"
+)
+
+// Two plans skip through an index, with a seek for each value of its leading fields. One reads the ranges of a later
+// field behind each value (Walk.Inner). The other reads the first match of each value (Question.FirstOfEach). Both
+// need whole keys, and statistics that tell the number of values.
+
+// innerMargin raises the estimate of a skip scan, so that an index that begins with the field wins a close comparison.
+const innerMargin = 1.5
+
+// Prefix returns the part of a whole key that has the first so many fields.
+func (x *Index) Prefix(key []byte, fields int) []byte {
+	n := 0
+	for _, f := range x.Spec().Fields[:fields] {
+		n += doc.OrderedKeyLen(key[n:], flipOf(f.Descending))
+	}
+	return key[:n]
+}
+
+// inner plans with a walk that has no bound, if the filter bounds the second field of its index. Whether a query that
+// requires an index is rejected must not depend on statistics.
+func (r *reckoning) inner(w Walk) {
+	x := w.Index
+	if w.Bound > 0 || r.Must || x.Stats == nil || len(x.Spec().Fields) < 2 || !x.Sorted() || !x.whole() || x.IsOrder() {
+		return
+	}
+	some, _ := x.bounded(x.collatable(r.all), 1)
+	if some == nil || len(some) > manyRanges {
+		return
+	}
+	w.Inner = make([]index.Range, 0, len(some))
+	for _, keys := range some {
+		w.Inner = append(w.Inner, x.AppendRange(nil, 1, keys))
+	}
+	w.Inner = ranges(w.Inner).tidy()
+	w.Rows = x.Stats.entries * min(1, innerMargin*x.Stats.share(1, some))
+	w.gaps = max(x.Stats.distinct[0], 1)
+	r.consider(Plan{Walks: []Walk{w}, Cover: r.cover(x)})
+}
+
+// sortFields is how many fields of the index reach up to the first one of the sort that the walk serves.
+func (w *Walk) sortFields() int {
+	if w.Index.IsOrder() || len(w.by) == 0 {
+		return 0
+	}
+	return w.Index.field(w.by[0].Path) + 1
+}
+
+// sortValues estimates how many values an ordered plan finds in the sort's first field, if it needs one document of each.
+func (r *reckoning) sortValues(p *Plan) (values float64, ok bool) {
+	w := &p.Walks[0]
+	if !r.FirstOfEach || !p.Ordered || w.Index.Stats == nil || w.sortFields() == 0 {
+		return 0, false
+	}
+	s := w.Index.Stats
+	return max(1, s.distinct[w.sortFields()-1]*w.Rows/max(s.entries, 1)), true
+}
+
+// SortPrefix returns the part of an entry of an ordered plan that ends with the sort's first field. The fields before
+// that one have a single value.
+func (p *Plan) SortPrefix(entry []byte) []byte {
+	w := &p.Walks[0]
+	if w.sortFields() == 0 {
+		return entry
+	}
+	return w.Index.Prefix(entry, w.sortFields())
+}
+
+// Beyond removes from the ranges of an ordered plan the keys up to the last one with a prefix.
+func (p *Plan) Beyond(keys []index.Range, prefix []byte) []index.Range {
+	rest := index.Range{From: index.After(prefix), To: index.All.To}
+	if p.Reverse {
+		rest = index.Range{From: index.All.From, To: slices.Clone(prefix)}
+	}
+	for len(keys) > 0 {
+		keys[0] = index.Both(keys[0], rest)
+		if !keys[0].Empty() {
+			break
+		}
+		keys = keys[1:]
+	}
+	return keys
+}
