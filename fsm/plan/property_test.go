@@ -670,3 +670,24 @@ func TestOutdatedCollation(t *testing.T) {
 		}
 	}
 }
+
+// An index has only its own collation's keys, so it cannot find the strings that another one makes equal.
+func TestOtherCollationFindsEqualStrings(t *testing.T) {
+	x, err := index.New(&api.IndexSpec{Version: index.Version, Fields: []api.IndexField{{Path: "a"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := trial{t: t, docs: []doc.Raw{raw(t, `{"a":"X"}`)}, all: []indexed{{Index: Index{Index: x}}}, name: "another collation"}
+	c.all[0].add(0, c.docs[0])
+	filter, err := query.ParseFilter(raw(t, `{"a":"x"}`), query.Options{Collation: raw(t, `{"locale":"en","strength":2}`)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.q = Question{Filter: filter}
+	plans := reckon(&c.q, []Index{c.all[0].Index}, nil).others
+	for i := range plans {
+		if plans[i].Walks != nil {
+			t.Errorf("a document matches and is not found by %+v", plans[i].Walks[0])
+		}
+	}
+}
