@@ -91,6 +91,11 @@ rules: ## state machines and leaders stepped over plain logs, with RULES seeds e
 linksim: ## SEEDS random failure scenarios of three linked clusters in virtual time, from FIRST on, or one SEED
 	@$(SIMULATE) -run TestLinkSeeds -linkseeds $(if $(SEED),1,$(SEEDS)) -first $(or $(SEED),$(FIRST)) $(PLANS)
 
+.PHONY: migration
+migration: $(BUILD) ## up and down on DOCUMENTS documents (default 1,000,000) beside RATE operations a second, with their p99
+	IDB_TEST_BINARY="$(TESTED)" $(GOTEST) ./cmd/internal/proof/chaos -v -timeout 3h -run '^$$' -bench '^BenchmarkMigrationUnderLoad$$' -benchtime 1x \
+		-documents $(or $(DOCUMENTS),1000000) $(if $(RATE),-migration-rate $(RATE))
+
 .PHONY: soak
 soak: ## real nodes under mixed load and random kills for SOAKTIME (default 10m)
 	@bash scripts/soak.sh

@@ -25,7 +25,7 @@ func (b Branch) Collection(source string) string { return api.InDatabase(b.Name,
 
 // BranchOptions say what CreateBranch copies.
 type BranchOptions struct {
-	// Collections must be of one database. Empty: all collections of Database.
+	// Collections must be of one database. Empty: all that Database had at the time of the copy.
 	Collections []string
 	// Database is used without Collections. Empty: the collections whose names have no dot.
 	Database string
@@ -48,7 +48,7 @@ func (db *DB) CreateBranch(ctx context.Context, name string, o BranchOptions) (J
 		o.Database = api.DefaultDatabase
 	}
 	if len(o.Collections) == 0 {
-		all, err := db.describeDatabase(ctx, op, o.Database, api.DescribeRequest{Policies: true})
+		all, err := db.describeDatabase(ctx, op, o.Database, api.DescribeRequest{Policies: true, NamedAt: uint64(o.At)})
 		if err != nil {
 			return JobInfo{}, err
 		}

@@ -210,7 +210,7 @@ func unionOfKeys[V any](a, b map[string]V) []string {
 }
 
 func (x *differ) definitions(a, b *api.Descriptor) error {
-	old, now := definitionParts(a), definitionParts(b)
+	old, now := definitionParts(asCopied(a, b)), definitionParts(asCopied(b, a))
 	for _, key := range unionOfKeys(old, now) {
 		d := now[key]
 		if d.New == nil {
@@ -222,6 +222,26 @@ func (x *differ) definitions(a, b *api.Descriptor) error {
 		}
 	}
 	return nil
+}
+
+// asCopied omits the definitions that a branch does not copy, if the other side is a branch's copy of d.
+func asCopied(d, other *api.Descriptor) *api.Descriptor {
+	branch, ok := branchOf(other)
+	if !ok || !slices.Contains(branch.Sources, d.Collection.Name) {
+		return d
+	}
+	copied := *d
+	copied.Policies = nil
+	for _, p := range d.Policies {
+		if all, err := reference.Decode(p.Body); p.Kind == api.PolicyReferences && err == nil {
+			omitted := func(r Reference) bool { return r.State == reference.Failed || !slices.Contains(branch.Sources, r.To) }
+			p.Body = reference.Encode(slices.DeleteFunc(all, omitted))
+		}
+		if p.Kind != api.PolicyMaterialized && len(p.Body) > 0 {
+			copied.Policies = append(copied.Policies, p)
+		}
+	}
+	return &copied
 }
 
 // definitionParts has a collection's options, indexes and policies, each as if it were added.

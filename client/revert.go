@@ -23,16 +23,25 @@ type RevertOptions struct {
 
 // Revert submits a job that restores changed and deleted documents, and deletes inserted ones. WaitJob
 // returns its values "restored", "reinserted", "deleted" and "skipped". The job skips and lists a document
-// that is written while it runs, or whose earlier version a schema or a unique index now rejects.
+// that is written while it runs, or whose earlier version a schema, a reference or a unique index now rejects.
 func (c *Collection) Revert(ctx context.Context, o RevertOptions) (JobInfo, error) {
-	args := api.RevertArgs{Collection: c.name, To: uint64(o.To), Job: o.Job, DryRun: o.DryRun}
+	return c.db.Revert(ctx, []string{c.name}, o)
+}
+
+// Revert is Collection.Revert for several collections in one job, so that the references between them are
+// satisfied. More than one needs cluster level 5.
+func (db *DB) Revert(ctx context.Context, collections []string, o RevertOptions) (JobInfo, error) {
+	if len(collections) == 0 {
+		return JobInfo{}, refused(api.CodeBadRequest, "revert", "", "", "name at least one collection")
+	}
+	args := api.RevertArgs{Collection: collections[0], Others: collections[1:], To: uint64(o.To), Job: o.Job, DryRun: o.DryRun}
 	if o.Where != nil {
 		var err error
 		if args.Where, err = encode(o.Where); err != nil {
-			return JobInfo{}, badDocument(err, "revert", c.name, "")
+			return JobInfo{}, badDocument(err, "revert", args.Collection, "")
 		}
 	}
-	return c.db.submit(ctx, o.ID, api.JobRevert, args)
+	return db.submit(ctx, o.ID, api.JobRevert, args)
 }
 
 func (db *DB) submit(ctx context.Context, id, kind string, args any) (JobInfo, error) {

@@ -3,10 +3,12 @@ package client
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/jsonschema"
 )
 
 // Schema says what the documents of a collection look like. It has a JSONSchema or a Validator.
@@ -15,7 +17,7 @@ import (
 //
 // Both take what a document takes. A Schema that was read has them as Raw.
 type Schema struct {
-	JSONSchema any // JSON Schema 2020-12
+	JSONSchema any // JSON Schema 2020-12 or draft-07
 	Validator  any // MongoDB's validator: a filter, which may have $jsonSchema
 	// Level is "strict" (or empty), "moderate", which lets an invalid document be updated, or "off".
 	Level string
@@ -27,6 +29,19 @@ type Schema struct {
 	Time    time.Time
 	// Removed marks the version in SchemaHistory that removed the schema.
 	Removed bool
+
+	literal bool // it was read, and a dotted name in its $jsonSchema is no path
+}
+
+// Warnings describes keywords that look misspelled, and dotted names that a stored validator does not treat as paths.
+func (s *Schema) Warnings() []string {
+	body, _ := s.body("", "") // an invalid schema has none
+	warnings := jsonschema.Warnings(body)
+	if s.literal {
+		name := jsonschema.LiteralName(jsonschema.WithoutPaths(body))
+		warnings = append(warnings, fmt.Sprintf("%q is the name of one field, not a path as in MongoDB (set the validator again, at cluster level 5)", name))
+	}
+	return warnings
 }
 
 // Validation says why a schema rejected a document (Error.Validation). Violation is one failed rule.
@@ -94,6 +109,7 @@ func schemaOf(p api.Policy) Schema {
 		return v
 	}
 	s := Schema{JSONSchema: rawOrNil(field("jsonSchema")), Validator: rawOrNil(field("validator")), Version: p.Version, Time: Timestamp(p.Time).Time(), Removed: len(p.Body) == 0}
+	s.literal = jsonschema.LiteralName(p.Body) != ""
 	s.Level, _ = field("validationLevel").Str()
 	s.Action, _ = field("validationAction").Str()
 	return s
@@ -121,7 +137,7 @@ func (s *Schema) body(op, collection string) (Raw, error) {
 	if s.Action != "" {
 		add("validationAction", doc.AppendString(nil, s.Action))
 	}
-	return append(doc.AppendMapHead(nil, n), fields...), nil
+	return jsonschema.WithPaths(append(doc.AppendMapHead(nil, n), fields...)), nil
 }
 
 // SchemaReport is the result of CheckSchema.
@@ -147,6 +163,9 @@ func (c *Collection) CheckSchema(ctx context.Context, s Schema, limit int, opts 
 	body, err := s.body("check schema", c.name)
 	if err != nil {
 		return nil, err
+	}
+	if s.literal {
+		body = jsonschema.WithoutPaths(body)
 	}
 	perDocument, perRule := D{"_id": D{"id": "$_id", "location": "$violations.location"}}, D{"_id": "$_id.location", "documents": D{"$sum": 1}}
 	for _, name := range []string{"rule", "path", "message"} {

@@ -258,24 +258,65 @@ func (s *State) clone(c *Clone) *Result {
 	return s.fence(clone)
 }
 
-// Former returns the collection that had a name at a time, if it has been renamed or replaced since,
-// and not dropped. The result has that name.
+// Former returns the collection that had a name at a time, if it has lost the name since and is not dropped now.
+// A replaced collection does not count as dropped while it is retained. The result has that name.
 func (v *View) Former(name string, at uint64) (*Collection, bool) {
+	c, dropped := v.former(name, at)
+	if c == nil || dropped {
+		return nil, false
+	}
+	return c, true
+}
+
+// CollectionAt returns the collection that had a name at a time, if it still has its documents. The result has that name.
+func (v *View) CollectionAt(name string, at uint64) (*Collection, bool) {
+	if c, _ := v.former(name, at); c != nil {
+		return c, true
+	}
+	c, ok := v.Collection(name)
+	if !ok || max(c.CreatedAt, c.NamedAt) > at {
+		return nil, false
+	}
+	return c, true
+}
+
+// NameAt returns the name under which a read at a time finds a collection. It is empty if the collection did not
+// exist then, or if the journal no longer has the name.
+func (v *View) NameAt(c *Collection, at uint64) string {
+	name, _ := api.NameBefore(api.ChangesAfter(v.Journal.Changes, at), uint32(c.ID))
+	name = cmp.Or(name, c.Name)
+	if then, ok := v.CollectionAt(name, at); !ok || then.ID != c.ID {
+		return ""
+	}
+	return name
+}
+
+// former returns the collection that had a name at a time and has lost it since, or nil.
+func (v *View) former(name string, at uint64) (_ *Collection, dropped bool) {
 	later := api.ChangesAfter(v.Journal.Changes, at)
-	for i := range later {
-		if x := &later[i]; x.From == name && x.What != api.CatalogCreated {
-			c, ok := v.CollectionByID(CollectionID(x.Collection.ID))
-			dropped := slices.ContainsFunc(later, func(y api.CatalogChange) bool {
-				return y.Collection.ID == x.Collection.ID && y.From == "" && (y.What == api.CatalogDropped || y.What == api.CatalogGone)
-			})
-			if then, _ := api.NameBefore(later, x.Collection.ID); !ok || dropped || then != name || c.CreatedAt > at || len(c.Pending) > 0 {
-				return nil, false
-			}
-			c.setName(name)
-			return &c, true
+	lost := slices.IndexFunc(later, func(x api.CatalogChange) bool {
+		return x.From == name && x.What != api.CatalogCreated || x.What == api.CatalogDropped && x.Collection.Name == name
+	})
+	if lost < 0 {
+		return nil, false
+	}
+	id := later[lost].Collection.ID
+	c, ok := v.CollectionByID(CollectionID(id))
+	then, _ := api.NameBefore(later, id)
+	if !ok || then != name || c.CreatedAt > at || len(c.Pending) > 0 {
+		return nil, false
+	}
+	for _, x := range later {
+		switch {
+		case x.Collection.ID != id:
+		case x.What == api.CatalogCreated: // an undrop
+			dropped = false
+		case x.From == "" && (x.What == api.CatalogDropped || x.What == api.CatalogGone):
+			dropped = true
 		}
 	}
-	return nil, false
+	c.setName(name)
+	return &c, dropped
 }
 
 // Rebound reports whether a rename or an undrop has changed what a name stands for after a time.

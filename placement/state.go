@@ -184,6 +184,13 @@ func (c Collection) Info() api.CollectionInfo {
 	}
 }
 
+// InfoForWriters is Info with what a transaction has to know.
+func (c *Collection) InfoForWriters() api.CollectionInfo {
+	info := c.Info()
+	info.Derives = c.Policy(api.PolicyExpansion) != nil
+	return info
+}
+
 // State is one version of everything the placement group knows.
 //
 // Invariants: a published State is never changed; Nodes and Groups
@@ -346,7 +353,7 @@ func (s *State) Topology() api.Topology {
 	}
 	for c := range s.Collections.All() {
 		if !c.nameless() {
-			t.Collections = append(t.Collections, c.Info())
+			t.Collections = append(t.Collections, c.InfoForWriters())
 		}
 	}
 	for _, r := range s.Replicas {

@@ -119,7 +119,7 @@ part_rename() {
 
 # the foreground's p99 during a migration of DOCUMENTS documents, at RATE operations a second
 part_migration() {
-    measure cmd/internal/proof/chaos MigrationUnderLoad -documents "${DOCUMENTS:-25000}" ${RATE:+-migration-rate "$RATE"}
+    make migration
 }
 
 # the cost of a function, a hook and a procedure, and of runaway plugins to other clients (ROUND)

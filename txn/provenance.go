@@ -50,6 +50,9 @@ func OpOf(w *api.WriteItem, level placement.Level) Op {
 	if level >= placement.Level4 {
 		op.Paths, op.Order = w.Paths, w.Order
 	}
+	if w.RestoreCreatedAt != 0 { // a valid item has it only from level 4 on
+		op.RestoreVersion, op.RestoreCreatedAt = w.RestoreVersion, w.RestoreCreatedAt
+	}
 	return op
 }
 

@@ -14,12 +14,19 @@ const (
 //wire:skip
 type RevertArgs struct {
 	Collection string `json:"collection"`
-	To         uint64 `json:"to"`
+	// Others are reverted in the same job, so references between the collections are satisfied in any order.
+	// They need cluster level 5.
+	Others []string `json:"others,omitempty"`
+	To     uint64   `json:"to"`
 	// Where is a filter in canonical bytes. It selects the documents that match it now, or did at To.
 	Where []byte `json:"where,omitempty"`
 	// Job undoes only the writes of the submitted job with this ID, which all came after To.
 	Job    string `json:"job,omitempty"`
 	DryRun bool   `json:"dryRun,omitempty"`
+	// With Job, the collection Records gets a document KeptID(Kept, id) for each document that keeps the job's
+	// write. They need cluster level 5.
+	Records string `json:"records,omitempty"`
+	Kept    string `json:"kept,omitempty"`
 }
 
 // MaxBranchCollections is how many collections a branch can copy.

@@ -88,6 +88,9 @@ type DescribeRequest struct {
 	AtTime uint64 `wire:"optional"`
 	// Dropped lists the dropped collections that can be undropped instead, in the order of their drops.
 	Dropped bool `wire:"optional"`
+	// NamedAt lists the collections of that time instead, under the names that they had, and no views. It includes
+	// those that were dropped since and can be undropped. It excludes Name, AtTime and Dropped.
+	NamedAt uint64 `wire:"optional"`
 }
 
 // DescribeReply lists collections and views by name.

@@ -1497,6 +1497,8 @@ func (m *ClusterStatus) DecodeMsgpack(dec *msgpack.Decoder) error { return decod
 func (m *CollectionInfo) AppendTo(dst []byte) []byte {
 	n := 7
 	switch {
+	case m.Derives:
+		n = 9
 	case len(m.HashName) != 0:
 		n = 8
 	}
@@ -1512,6 +1514,10 @@ func (m *CollectionInfo) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendString(dst, m.HashName)
+	if n == 8 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Derives)
 	return dst
 }
 
@@ -1531,6 +1537,7 @@ func (m *CollectionInfo) decode(r *reader) {
 	m.Unique = r.bool()
 	m.Audited = Audited(r.uint32())
 	m.HashName = strings.Clone(r.string())
+	m.Derives = r.bool()
 	r.close(outer)
 }
 
@@ -2298,6 +2305,33 @@ func (m *DeadLetter) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *Dependent) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendString(dst, m.What)
+	dst = msgp.AppendString(dst, m.Field)
+	dst = msgp.AppendBool(dst, m.Renamed)
+	dst = msgp.AppendUint64(dst, m.Lost)
+	dst = msgp.AppendUint64(dst, m.Left)
+	return dst
+}
+
+func (m *Dependent) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Dependent) decode(r *reader) {
+	outer := r.open()
+	m.What = strings.Clone(r.string())
+	m.Field = strings.Clone(r.string())
+	m.Renamed = r.bool()
+	m.Lost = r.uint64()
+	m.Left = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *DescribeReply) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 1)
 	dst = appendArray(dst, len(m.Descriptors))
@@ -2328,6 +2362,8 @@ func (m *DescribeReply) decode(r *reader) {
 func (m *DescribeRequest) AppendTo(dst []byte) []byte {
 	n := 2
 	switch {
+	case m.NamedAt != 0:
+		n = 7
 	case m.Dropped:
 		n = 6
 	case m.AtTime != 0:
@@ -2356,6 +2392,10 @@ func (m *DescribeRequest) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendBool(dst, m.Dropped)
+	if n == 6 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.NamedAt)
 	return dst
 }
 
@@ -2373,6 +2413,7 @@ func (m *DescribeRequest) decode(r *reader) {
 	m.PolicyHistory = r.bool()
 	m.AtTime = r.uint64()
 	m.Dropped = r.bool()
+	m.NamedAt = r.uint64()
 	r.close(outer)
 }
 
@@ -6236,13 +6277,28 @@ func (m *PlanStep) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *PlanStepsReply) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 3)
+	n := 3
+	switch {
+	case m.Hooked:
+		n = 5
+	case m.Constraints:
+		n = 4
+	}
+	dst = appendArray(dst, n)
 	dst = appendArray(dst, len(m.Effects))
 	for i := range m.Effects {
 		dst = m.Effects[i].AppendTo(dst)
 	}
 	dst = msgp.AppendUint64(dst, m.Examined)
 	dst = appendID(dst, m.Next)
+	if n == 3 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Constraints)
+	if n == 4 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Hooked)
 	return dst
 }
 
@@ -6262,6 +6318,8 @@ func (m *PlanStepsReply) decode(r *reader) {
 	}
 	m.Examined = r.uint64()
 	m.Next = strings.Clone(r.id())
+	m.Constraints = r.bool()
+	m.Hooked = r.bool()
 	r.close(outer)
 }
 
@@ -6302,10 +6360,22 @@ func (m *PlanStepsRequest) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *PlannedStep) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 3)
+	n := 3
+	switch {
+	case len(m.Dropped) != 0:
+		n = 4
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Kind)
 	dst = msgp.AppendBytes(dst, m.Body)
 	dst = m.Index.AppendTo(dst)
+	if n == 3 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Dropped))
+	for i := range m.Dropped {
+		dst = msgp.AppendString(dst, m.Dropped[i])
+	}
 	return dst
 }
 
@@ -6320,6 +6390,35 @@ func (m *PlannedStep) decode(r *reader) {
 	m.Kind = strings.Clone(r.string())
 	m.Body = bytes.Clone(r.bytes())
 	m.Index.decode(r)
+	if list := openList(r, &m.Dropped, nil, "dropped", maxListed); m.Dropped != nil {
+		for i := range m.Dropped {
+			m.Dropped[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PlannedValue) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendString(dst, m.What)
+	dst = msgp.AppendBytes(dst, m.Hash)
+	dst = msgp.AppendString(dst, m.ID)
+	return dst
+}
+
+func (m *PlannedValue) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PlannedValue) decode(r *reader) {
+	outer := r.open()
+	m.What = strings.Clone(r.string())
+	m.Hash = bytes.Clone(r.bytes())
+	m.ID = strings.Clone(r.string())
 	r.close(outer)
 }
 
@@ -7911,7 +8010,12 @@ func (m *ScanPage) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *ScanRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 10)
+	n := 10
+	switch {
+	case m.Dropped:
+		n = 11
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Collection)
 	dst = msgp.AppendString(dst, m.Prefix)
 	dst = msgp.AppendBytes(dst, m.Cursor)
@@ -7922,6 +8026,10 @@ func (m *ScanRequest) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendBool(dst, m.Reverse)
 	dst = msgp.AppendString(dst, m.Reader)
 	dst = msgp.AppendBool(dst, m.AnyOrder)
+	if n == 10 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Dropped)
 	return dst
 }
 
@@ -7943,6 +8051,7 @@ func (m *ScanRequest) decode(r *reader) {
 	m.Reverse = r.bool()
 	m.Reader = strings.Clone(r.string())
 	m.AnyOrder = r.bool()
+	m.Dropped = r.bool()
 	r.close(outer)
 }
 
@@ -8455,7 +8564,16 @@ func (m *StageRun) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *StepEffect) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 8)
+	n := 8
+	switch {
+	case len(m.Values) != 0:
+		n = 11
+	case len(m.Dependents) != 0:
+		n = 10
+	case m.Code != 0:
+		n = 9
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Invalid)
 	dst = msgp.AppendString(dst, m.Key)
 	dst = msgp.AppendString(dst, m.Index)
@@ -8466,6 +8584,24 @@ func (m *StepEffect) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, len(m.Samples))
 	for i := range m.Samples {
 		dst = m.Samples[i].AppendTo(dst)
+	}
+	if n == 8 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Code))
+	if n == 9 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Dependents))
+	for i := range m.Dependents {
+		dst = m.Dependents[i].AppendTo(dst)
+	}
+	if n == 10 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Values))
+	for i := range m.Values {
+		dst = m.Values[i].AppendTo(dst)
 	}
 	return dst
 }
@@ -8488,6 +8624,19 @@ func (m *StepEffect) decode(r *reader) {
 	if list := openList(r, &m.Samples, nil, "samples", MaxItems); m.Samples != nil {
 		for i := range m.Samples {
 			m.Samples[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Code = Code(r.uint16())
+	if list := openList(r, &m.Dependents, nil, "dependents", MaxItems); m.Dependents != nil {
+		for i := range m.Dependents {
+			m.Dependents[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Values, nil, "values", MaxItems); m.Values != nil {
+		for i := range m.Values {
+			m.Values[i].decode(r)
 		}
 		r.close(list)
 	}

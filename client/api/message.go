@@ -205,6 +205,9 @@ type ScanRequest struct {
 	// costs them less. In a partition they come in order of ID, and Reverse wins. Older
 	// servers do not look at it.
 	AnyOrder bool
+	// Dropped, with AtTime, also reads a collection that was dropped since and can be undropped. It needs the
+	// manage permission.
+	Dropped bool `wire:"optional"`
 }
 
 // ScanPage is a part of a scan's answer; the answer is a stream of pages, each
@@ -585,6 +588,9 @@ type CollectionInfo struct {
 	Audited Audited
 	// HashName is the name by which documents are assigned to partitions, if that is not Name.
 	HashName string `wire:"optional" json:",omitempty"`
+	// Derives: writes get computed fields, as during an expansion, so a transaction has its own writes evaluated.
+	// Only the topology and the reply to a CollectionRequest have it.
+	Derives bool `wire:"optional" json:",omitempty"`
 }
 
 // CollectionRequest asks what collection a name stands for, as of a moment after

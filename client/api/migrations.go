@@ -17,9 +17,11 @@ const MaxPlanSamples = 100
 
 // PlannedStep is one step of a migration.
 type PlannedStep struct {
-	Kind  string    // JobMigrateUpdate, PolicyExpansion, PolicySchema or StepIndex
-	Body  []byte    // a MigrationUpdate or the policy's body, in canonical bytes
+	Kind  string    // JobMigrateUpdate, PolicyExpansion, PolicySchema, PolicyReferences or StepIndex
+	Body  []byte    // a MigrationUpdate or the policy's body, in canonical bytes; of references, those to add
 	Index IndexSpec // of StepIndex
+	// Dropped are the indexes and references that are dropped just before this step, as Dependent.What names them.
+	Dropped []string `wire:"optional"`
 }
 
 // StepIndex is the kind of a PlannedStep that creates an index.
@@ -30,6 +32,10 @@ type PlanStepsReply struct {
 	Effects  []StepEffect `wire:"items"`
 	Examined uint64
 	Next     string `wire:"id"` // empty: the collection has no more documents
+	// Constraints says that the server checks unique values, references and dependents.
+	Constraints bool `wire:"optional"`
+	// Hooked says that the hook of a plugin names the collection.
+	Hooked bool `wire:"optional"`
 }
 
 // StepEffect is what a step would do.
@@ -42,6 +48,31 @@ type StepEffect struct {
 	Failed  uint64       `json:"failed"` // the step would stop at them; of a schema: they violate it
 	Lossy   uint64       `json:"lossy"`  // the reverse expressions do not reproduce their old fields
 	Samples []StepSample `json:"samples,omitempty" wire:"items"`
+
+	Code Code `json:"-" wire:"optional"` // of the first failure
+	// Dependents use a field that the step may remove. Each page lists the same ones.
+	Dependents []Dependent `json:"dependents,omitempty" wire:"optional,items"`
+	// Values are the unique values that the documents hold after the step, if it may create or change one.
+	Values []PlannedValue `json:"-" wire:"optional,items"`
+}
+
+// Dependent is a part of the catalog that uses a field.
+type Dependent struct {
+	// What is "index NAME", "unique constraint FIELDS", "reference FIELD", "schema", "access policy", "view NAME"
+	// or "materialized view NAME".
+	What  string `json:"what"`
+	Field string `json:"field"`
+	// Renamed says that the step moves the field. Otherwise it is gone only if no document is left with it.
+	Renamed bool   `json:"-"`
+	Lost    uint64 `json:"-"` // documents from which the step removes the field
+	Left    uint64 `json:"-"` // documents that have it afterwards
+}
+
+// PlannedValue is a value of a unique index or constraint.
+type PlannedValue struct {
+	What string // as in Dependent
+	Hash []byte // 16 bytes, of What and the value
+	ID   string // of the document, as doc.FormatID writes it, truncated
 }
 
 // StepSample is a changed or failing document. Before and After are JSON objects with the top-level fields

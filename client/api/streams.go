@@ -106,5 +106,5 @@ const (
 	ViewBuilding = "building" // readers see the previous result, or an empty collection
 	ViewCurrent  = "current"  // it has every write that was acknowledged before the request
 	ViewBehind   = "behind"
-	ViewFailed   = "failed" // it keeps its last result until it is rebuilt
+	ViewFailed   = "failed" // it keeps its last result until the cause is corrected
 )

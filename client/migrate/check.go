@@ -10,6 +10,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/jsonschema"
+	"github.com/impossibledb/idb/client/reference"
 )
 
 // pending returns what Up has to do, after it has checked everything that it can without changing anything.
@@ -39,10 +41,17 @@ func (l *ledger) pending(ctx context.Context, files []Migration, o UpOptions) ([
 			return nil, err
 		}
 		for step := first; step < len(r.Steps); step++ {
-			if err := c.add(ctx, file, action{record: r, step: step}); err != nil {
+			a := action{record: r, step: step}
+			if err := l.checkDatabases([]action{a}); err != nil {
+				return nil, err
+			}
+			if err := c.add(ctx, file, a); err != nil {
 				return nil, err
 			}
 		}
+	}
+	if err := l.checkKept(ctx, files, c.actions); err != nil {
+		return nil, err
 	}
 	if o.Finish {
 		return append(c.actions, c.open...), nil
@@ -69,6 +78,20 @@ func (l *ledger) checkFiles(files []Migration, to uint64) error {
 	return nil
 }
 
+// checkDatabases rejects a step on a branch that names a collection of another database than the branch's source.
+func (l *ledger) checkDatabases(actions []action) error {
+	for _, a := range actions {
+		s := &a.record.Steps[a.step].Step
+		for _, name := range []string{s.Collection, s.text("to")} {
+			if name != "" && l.databases != nil && !slices.Contains(l.databases, api.DatabaseOf(name)) {
+				return conflict("%s, step %d (%s): %s is not in the database %s, of which %s is a branch (rehearse it on a branch of %s)",
+					a.record.Name, a.step+1, s, name, l.databases[len(l.databases)-1], l.m.Branch, api.DatabaseOf(name))
+			}
+		}
+	}
+	return nil
+}
+
 // planned returns a step as the server validates it, and its reverse if it has one.
 func planned(s *Step, now time.Time) (steps []api.PlannedStep, err error) {
 	step := api.PlannedStep{Kind: api.PolicySchema}
@@ -83,12 +106,15 @@ func planned(s *Step, now time.Time) (steps []api.PlannedStep, err error) {
 		step.Kind = api.PolicyExpansion
 		step.Body, err = encode(s.expansion("", api.KeepBoth))
 	case SetSchema:
-		step.Body = s.Args
+		step.Body = jsonschema.WithPaths(s.Args)
 	case RemoveSchema:
 	case CreateIndex:
 		index := s.index()
 		step.Kind = api.StepIndex
 		step.Index, err = index.Spec()
+	case AddReference:
+		step.Kind = api.PolicyReferences
+		step.Body = reference.Encode([]client.Reference{s.reference(s.text("to"))})
 	default:
 		return nil, nil
 	}
@@ -159,6 +185,8 @@ type collection struct {
 	exists   bool
 	expanded bool // it has an expansion policy
 	indexes  []string
+	// references has the fields with a reference.
+	references []string
 }
 
 func (c *catalog) get(ctx context.Context, name string) (*collection, error) {
@@ -174,6 +202,12 @@ func (c *catalog) get(ctx context.Context, name string) (*collection, error) {
 		var policies []api.Policy
 		policies, err = c.m.db.Collection(c.m.name(name)).Policies(ctx)
 		found.expanded = api.FindPolicy(policies, api.PolicyExpansion) != nil
+		if p := api.FindPolicy(policies, api.PolicyReferences); p != nil {
+			all, _ := reference.Decode(p.Body) // the cluster has validated it
+			for _, r := range all {
+				found.references = append(found.references, r.Field)
+			}
+		}
 	}
 	c.collections[name] = found
 	return found, unless(err, api.CodeCollectionNotFound)
@@ -220,6 +254,21 @@ func (c *catalog) add(ctx context.Context, file *Migration, a action) error {
 			return reject("name", "%s has no index %s", s.Collection, s.text("name"))
 		}
 		have.indexes = slices.DeleteFunc(have.indexes, func(name string) bool { return name == s.text("name") })
+	case AddReference:
+		target, err := c.get(ctx, s.text("to"))
+		if err != nil {
+			return err
+		}
+		if !target.exists {
+			return reject("to", "there is no collection %s (correct the name, or add a createCollection step)", s.text("to"))
+		}
+		have.references = append(have.references, s.text("field"))
+		have.indexes = append(have.indexes, referenceIndex(s.text("field")))
+	case DropReference:
+		if !slices.Contains(have.references, s.text("field")) && !begun {
+			return reject("field", "the field %s of %s has no reference", s.text("field"), s.Collection)
+		}
+		have.references = slices.DeleteFunc(have.references, func(field string) bool { return field == s.text("field") })
 	case RenameCollection:
 		target, err := c.get(ctx, s.text("to"))
 		switch {
@@ -260,7 +309,7 @@ func (l *ledger) checkHistory(ctx context.Context, actions []action) error {
 			advice := fmt.Sprintf("add a reverse to the step and run idb migrate accept %d", a.record.Number)
 			switch s.State { // a reverse would also change the documents that do not have the update
 			case StepApplying:
-				advice = "complete the step with idb migrate up, so that a reverse can undo it"
+				advice = fmt.Sprintf("complete the step with idb migrate up or idb migrate accept %d --complete, so that a reverse can undo it", a.record.Number)
 			case StepUndoing:
 				advice = fmt.Sprintf("undo the rest yourself and run idb migrate accept %d --complete", a.record.Number)
 			}

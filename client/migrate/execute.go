@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/jsonschema"
 )
 
 // attempt executes one state of one step.
@@ -19,6 +21,8 @@ type attempt struct {
 	migration string
 	event     Event
 }
+
+func (a *attempt) keptPrefix() string { return keptPrefix(a.migration, a.event.Step-1, &a.Step) }
 
 // transition records that a step is in the state during, executes it, and records the state after. prepare
 // runs before the first of these, unless another call has recorded it.
@@ -49,7 +53,7 @@ func (x *execution) transition(ctx context.Context, r *record, i int, during, af
 		err = execute(a, ctx)
 	}
 	if e, ok := errors.AsType[*client.Error](err); ok && isFinal(e.Code) {
-		s.Request, s.Error = m.db.NewRequestID(), e.Message
+		s.Request, s.Error = m.db.NewRequestID(), a.recordable(ctx, e)
 		// Without this record the next attempt only gets the same rejection. Another deployment that has
 		// recorded the failure first makes it fail, and this one must not take that for progress.
 		if errors.Is(x.save(ctx, r, x.down), errStale) {
@@ -58,13 +62,20 @@ func (x *execution) transition(ctx context.Context, r *record, i int, during, af
 			}
 		}
 	}
+	switch {
+	case err != nil:
+	case after == StepPending:
+		err = m.release(ctx, r.Steps[i:i+1])
+	case during == StepApplying && i == len(r.Steps)-1:
+		err = m.release(ctx, r.Steps)
+	}
 	if err != nil {
 		return named(err)
 	}
 	if s.State, s.Error, s.Job = after, "", ""; after == StepPending {
 		s.Undo = undo{}
 	} else {
-		s.Undo.Complete = true
+		s.Undo.Complete, s.Undo.Rollback = true, false
 	}
 	// The step is reported also if another deployment records it first, so that its result is not lost.
 	a.event.State = after
@@ -74,6 +85,15 @@ func (x *execution) transition(ctx context.Context, r *record, i int, during, af
 		x.events = append(x.events, a.event)
 	}
 	return err
+}
+
+// recordable returns an error as the readers of the records may see it. It can quote what an access policy hides.
+func (a *attempt) recordable(ctx context.Context, e *client.Error) string {
+	policies, err := a.collection().Policies(ctx)
+	if unless(err, api.CodeCollectionNotFound) == nil && api.FindPolicy(policies, api.PolicyAccess) == nil {
+		return e.Message
+	}
+	return fmt.Sprintf("error %d (the collection has an access policy, so only the command shows the details)", e.Code)
 }
 
 // isFinal reports whether a request was rejected for every user, and will not take effect.
@@ -92,18 +112,101 @@ func (a *attempt) report() {
 	}
 }
 
+// apply rolls a failed expansion back, because what has failed its job could also reject the application's writes.
 func (x *execution) apply(ctx context.Context, r *record, i int) error {
-	return x.transition(ctx, r, i, StepApplying, StepApplied, (*attempt).prepare, (*attempt).apply)
+	err := x.transition(ctx, r, i, StepApplying, StepApplied, (*attempt).prepare, (*attempt).apply)
+	if err != nil && r.Steps[i].Step.Kind == Expand && x.jobFailed(ctx, &r.Steps[i]) {
+		return errors.Join(err, x.rollBack(ctx, r, i))
+	}
+	return err
 }
 
+// undo stores both shapes of an expansion again if it fails, as finish does.
 func (x *execution) undo(ctx context.Context, r *record, i int) error {
-	return x.transition(ctx, r, i, StepUndoing, StepPending, nil, (*attempt).undo)
+	s := &r.Steps[i]
+	err := x.transition(ctx, r, i, StepUndoing, StepPending, (*attempt).leaveExpansion, (*attempt).undo)
+	if err != nil && s.Step.Kind == Expand && s.Undo.Complete && x.jobFailed(ctx, s) {
+		return errors.Join(err, x.reopen(ctx, r, i))
+	}
+	return err
 }
 
+// rollBack is undo for a step that has failed. Up continues it after an interruption.
+func (x *execution) rollBack(ctx context.Context, r *record, i int) error {
+	return x.transition(ctx, r, i, StepUndoing, StepPending, (*attempt).markRollback, (*attempt).undo)
+}
+
+// finish stores both shapes again if it fails.
 func (x *execution) finish(ctx context.Context, r *record, i int) error {
-	return x.transition(ctx, r, i, StepFinishing, StepFinished, nil, func(a *attempt, ctx context.Context) error {
+	s := &r.Steps[i]
+	if s.Undo.Rollback { // it was interrupted
+		if err := x.reopen(ctx, r, i); err != nil {
+			return err
+		}
+	}
+	err := x.transition(ctx, r, i, StepFinishing, StepFinished, (*attempt).leaveExpansion, func(a *attempt, ctx context.Context) error {
 		return a.reshape(ctx, api.KeepNew)
 	})
+	if err != nil && x.jobFailed(ctx, s) {
+		return errors.Join(err, x.reopen(ctx, r, i))
+	}
+	return err
+}
+
+// reopen returns an expansion to both shapes.
+func (x *execution) reopen(ctx context.Context, r *record, i int) error {
+	if s := &r.Steps[i]; !s.Undo.Rollback {
+		s.State = StepApplied // so that the transition records a new request and a new job
+	}
+	return x.transition(ctx, r, i, StepFinishing, StepApplied, (*attempt).markRollback, func(a *attempt, ctx context.Context) error {
+		return a.reshape(ctx, api.KeepBoth)
+	})
+}
+
+// leaveExpansion rejects the end of an open expansion whose collection was renamed. Another one may have the name.
+func (a *attempt) leaveExpansion(ctx context.Context) error {
+	a.Undo.Rollback = false
+	if a.Step.Kind != Expand || a.State != StepApplied || a.Undo.Number == 0 {
+		return nil
+	}
+	all, err := a.db.Collections(ctx)
+	for _, c := range all {
+		if c.ID == a.Undo.Number && c.Name != a.name() && c.Derives && a.m.Branch == "" {
+			return conflict("the expanded collection is now called %s (rename it back to %s)", c.Name, a.name())
+		}
+	}
+	return err
+}
+
+func (a *attempt) markRollback(context.Context) error {
+	a.Undo.Rollback = true
+	return nil
+}
+
+func (x *execution) jobFailed(ctx context.Context, s *stepRecord) bool {
+	if s.Error == "" {
+		return false
+	}
+	info, err := x.m.db.Job(ctx, s.Job)
+	return err == nil && info.State == api.JobFailed
+}
+
+// release ends the history leases of updates. A lease that remains expires.
+func (m *Migrator) release(ctx context.Context, steps []stepRecord) error {
+	for _, s := range steps {
+		if s.Undo.Number == 0 || s.Step.Kind != Update {
+			continue
+		}
+		args, err := encode(api.MigrationRelease{Number: s.Undo.Number, Job: s.Undo.Job})
+		if err != nil {
+			return err
+		}
+		job := client.JobSubmission{ID: s.Undo.Job + "-release", Kind: api.JobMigrateRelease, Args: args}
+		if _, err := m.db.SubmitJob(ctx, job); err == nil {
+			_, _ = m.db.WaitJob(ctx, job.ID, nil)
+		}
+	}
+	return ctx.Err()
 }
 
 func (a *attempt) name() string                   { return a.m.name(a.Step.Collection) }
@@ -112,9 +215,18 @@ func (a *attempt) collection() *client.Collection { return a.db.Collection(a.nam
 // prepare notes what undoing the step will need.
 func (a *attempt) prepare(ctx context.Context) (err error) {
 	switch a.Step.Kind {
-	case Update:
-		a.Undo.Job = a.Job
-		a.Undo.Since, err = a.db.StrictNow(ctx)
+	case Update, Expand:
+		if a.Step.Kind == Update {
+			a.Undo.Job = a.Job
+			a.Undo.Since, err = a.db.StrictNow(ctx)
+		}
+		if err == nil {
+			var info client.CollectionInfo
+			info, err = a.db.DescribeCollection(ctx, a.name())
+			a.Undo.Number = info.ID
+		}
+	case AddReference, DropReference:
+		err = a.prepareReference(ctx)
 	case SetSchema, RemoveSchema:
 		var policies []api.Policy
 		policies, err = a.collection().Policies(ctx)
@@ -159,11 +271,11 @@ func (a *attempt) apply(ctx context.Context) error {
 	}
 	switch s.Kind {
 	case Update:
-		return a.update(ctx, false)
+		return a.update(ctx)
 	case Expand:
 		return a.reshape(ctx, api.KeepBoth)
 	case SetSchema:
-		return a.setPolicy(ctx, 0, api.PolicySchema, s.Args)
+		return a.setPolicy(ctx, 0, api.PolicySchema, jsonschema.WithPaths(s.Args))
 	case RemoveSchema:
 		return a.setPolicy(ctx, 0, api.PolicySchema, nil)
 	case CreateIndex:
@@ -177,6 +289,10 @@ func (a *attempt) apply(ctx context.Context) error {
 		return a.dropIndex(ctx, s.text("name"))
 	case RenameCollection:
 		return a.rename(ctx, a.name(), a.m.name(s.text("to")))
+	case AddReference:
+		return a.addReference(ctx)
+	case DropReference:
+		return a.setReference(ctx, nil)
 	}
 	return nil
 }
@@ -189,7 +305,9 @@ func (s *Step) creates() bool {
 func (a *attempt) undo(ctx context.Context) error {
 	switch s := &a.Step; {
 	case s.Kind == Update && !a.restoresHistory():
-		return a.update(ctx, true)
+		return a.reverse(ctx)
+	case s.Kind == AddReference || s.Kind == DropReference:
+		return a.undoReference(ctx)
 	case s.Kind == Update:
 		return a.revert(ctx)
 	case s.Kind == Expand:
@@ -270,10 +388,38 @@ func (a *attempt) reshape(ctx context.Context, keep string) error {
 	return err
 }
 
-func (a *attempt) update(ctx context.Context, reverse bool) error {
-	args := a.Step.update(reverse, a.Now)
-	args.Collection, args.Records, args.Receipt = a.name(), a.m.records(), receiptPrefix+a.Job
+// updateArgs returns the arguments of an update step. kept is its keptPrefix.
+func (m *Migrator) updateArgs(ctx context.Context, s *Step, now time.Time, kept string) (api.MigrationUpdate, error) {
+	args := s.update(false, now)
+	args.Collection, args.Records = m.name(s.Collection), m.records()
+	n, err := m.countKept(ctx, kept)
+	if n > 0 {
+		args.Kept = kept
+	}
+	return args, err
+}
+
+func (a *attempt) update(ctx context.Context) error {
+	args, err := a.m.updateArgs(ctx, &a.Step, a.Now, a.keptPrefix())
+	if err != nil {
+		return err
+	}
+	args.Receipt = receiptPrefix + a.Job
+	if a.Undo.Number != 0 { // a step that 0.3.0 has begun would not release its lease
+		args.Since = uint64(a.Undo.Since)
+	}
 	return a.runJob(ctx, api.JobMigrateUpdate, args)
+}
+
+// reverse runs the reverse of an update, which also changes the documents that an earlier undo has kept.
+func (a *attempt) reverse(ctx context.Context) error {
+	args := a.Step.update(true, a.Now)
+	args.Collection, args.Records, args.Receipt = a.name(), a.m.records(), receiptPrefix+a.Job
+	if err := a.runJob(ctx, api.JobMigrateUpdate, args); err != nil {
+		return err
+	}
+	_, err := a.m.forgetKept(ctx, a.keptPrefix())
+	return err
 }
 
 // revert ends the update's job, and restores the versions that it has replaced.
@@ -281,7 +427,13 @@ func (a *attempt) revert(ctx context.Context) error {
 	if err := a.m.abandon(ctx, a.Undo.Job); err != nil {
 		return err
 	}
-	return a.runJob(ctx, api.JobRevert, api.RevertArgs{Collection: a.name(), Job: a.Undo.Job, To: uint64(a.Undo.Since)})
+	args := api.RevertArgs{Collection: a.name(), Job: a.Undo.Job, To: uint64(a.Undo.Since), Records: a.m.records(), Kept: a.keptPrefix()}
+	err := a.runJob(ctx, api.JobRevert, args)
+	if a.event.Job == nil && err != nil && (unless(err, api.CodeUnsupported) == nil || unless(err, api.CodeBadRequest) == nil) {
+		args.Records, args.Kept = "", "" // the cluster is below level 5
+		return a.runJob(ctx, api.JobRevert, args)
+	}
+	return err
 }
 
 // abandon returns when the job of an update will write nothing more, even if another deployment submits it.
@@ -308,7 +460,10 @@ func (a *attempt) runJob(ctx context.Context, kind string, args any) (err error)
 	if job.Args, err = encode(args); err != nil {
 		return err
 	}
-	info, err := a.db.SubmitJob(ctx, job)
+	info, err := a.db.Job(ctx, a.Job) // another version of this package may have given it other arguments
+	if err != nil {
+		info, err = a.db.SubmitJob(ctx, job)
+	}
 	if job.Resume = info.State == api.JobFailed || info.State == api.JobCanceled; job.Resume {
 		_, err = a.db.SubmitJob(ctx, job)
 	}
@@ -326,7 +481,7 @@ func (a *attempt) runJob(ctx context.Context, kind string, args any) (err error)
 // accept gives a step that has begun the part of a new definition that can still matter.
 func (x *execution) accept(ctx context.Context, s *stepRecord, next *Step, skip bool) error {
 	if s.State == StepApplying && !skip && !without(s.Step.Args, "reverse").Equal(without(next.Args, "reverse")) {
-		return conflict("the step is partly applied and cannot change (undo it with idb migrate down first)")
+		return conflict("the step is partly applied and cannot change (run idb migrate up, which undoes a failed step that has changed, or idb migrate down)")
 	}
 	if s.Step.Kind == Update && (s.State != StepUndoing || skip) {
 		s.Step.Args = without(s.Step.Args, "reverse")

@@ -21,6 +21,8 @@ type Options struct {
 	Branch string
 	// Observe is called before each step, while its job runs, and after it. It may be nil.
 	Observe func(Event)
+	// Checking is PlanOptions.Progress for the check before the steps. It may be nil.
+	Checking func(collection string, examined uint64)
 }
 
 // Event reports the progress of one step.
@@ -77,33 +79,106 @@ type UpOptions struct {
 	// Finish also contracts every expansion: before a step that requires it, and at the end. Use it only
 	// where no old application version runs, as on a new database.
 	Finish bool
+	// NoCheck runs the steps without trying them first, as Plan does.
+	NoCheck bool
 }
 
 // Up applies the pending steps in order, and returns the last event of each step that it has completed.
-// It validates all of them first. It fails with the code MigrationConflict if a file has changed, is missing or
-// is out of order. Recorded migrations above the last file are no error, so that an old application version
-// can still start.
+// It first checks all of them as Plan does, and fails with the first PlannedStep.Problem. It fails with the code
+// MigrationConflict if a file is missing, is out of order, or has changed in a step that has run. A failed step that
+// has changed is undone, and applied again. Recorded migrations above the last file are no error, so that an old
+// application version can still start.
 func (m *Migrator) Up(ctx context.Context, files []Migration, o UpOptions) ([]Event, error) {
 	return m.run(ctx, false, func(x *execution) error {
+		if err := x.correct(ctx, files, o); err != nil {
+			return err
+		}
 		actions, err := x.pending(ctx, files, o)
-		for i := 0; err == nil && i < len(actions); i++ {
-			if a := actions[i]; a.finish {
-				err = x.finish(ctx, a.record, a.step)
-			} else {
-				err = x.apply(ctx, a.record, a.step)
+		if err == nil && len(actions) > 0 && actions[0].begun() { // the steps after it can be tried only on its result
+			if err = x.execute(ctx, actions[:1], true); err == nil {
+				actions, err = x.pending(ctx, files, o)
 			}
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		return x.execute(ctx, actions, o.NoCheck)
 	})
 }
 
+// correct completes interrupted rollbacks, and records the files of unfinished migrations that have changed.
+func (x *execution) correct(ctx context.Context, files []Migration, o UpOptions) error {
+	token := x.head.Token
+	for i := range files {
+		r := x.record(files[i].Number)
+		if r == nil || o.To != 0 && r.Number > o.To {
+			continue
+		}
+		if step := slices.IndexFunc(r.Steps, func(s stepRecord) bool { return s.State == StepUndoing && s.Undo.Rollback }); step >= 0 {
+			if err := x.rollBack(ctx, r, step); err != nil {
+				return err
+			}
+		}
+		next, failed := r.corrected(&files[i])
+		if next == nil {
+			continue
+		}
+		err := x.m.validate(ctx, &files[i])
+		if err == nil && failed >= 0 {
+			if err = x.checkHistory(ctx, []action{{record: r, step: failed}}); err == nil {
+				err = x.rollBack(ctx, r, failed)
+			}
+		}
+		if err == nil && next.begun() { // otherwise the rollback has deleted the record
+			err = x.save(ctx, next, false)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if x.head.Token == token {
+		return nil
+	}
+	l, err := x.m.load(ctx)
+	if err == nil {
+		x.ledger = l
+	}
+	return err
+}
+
+// execute checks steps, and applies or finishes them.
+func (x *execution) execute(ctx context.Context, actions []action, noCheck bool) error {
+	err := x.checkDatabases(actions)
+	if err == nil && !noCheck {
+		err = x.m.check(ctx, actions)
+	}
+	for i := 0; err == nil && i < len(actions); i++ {
+		if a := actions[i]; a.finish {
+			err = x.finish(ctx, a.record, a.step)
+		} else {
+			err = x.apply(ctx, a.record, a.step)
+		}
+	}
+	return err
+}
+
 // Finish contracts the expansions of the migration with a number, or all if it is zero: documents lose their
-// old fields. Call it when no application version uses them.
+// old fields. Call it when no application version uses them. It checks first, as Up does.
 func (m *Migrator) Finish(ctx context.Context, number uint64) ([]Event, error) {
+	return m.finish(ctx, number, false)
+}
+
+// FinishUnchecked is Finish with UpOptions.NoCheck.
+func (m *Migrator) FinishUnchecked(ctx context.Context, number uint64) ([]Event, error) {
+	return m.finish(ctx, number, true)
+}
+
+func (m *Migrator) finish(ctx context.Context, number uint64, noCheck bool) ([]Event, error) {
 	return m.run(ctx, false, func(x *execution) error {
 		if number != 0 && x.record(number) == nil {
 			return conflict("migration %d has not been applied", number)
 		}
+		var actions []action
 		for _, r := range x.records {
 			for i := range r.Steps {
 				switch s := &r.Steps[i]; {
@@ -111,13 +186,11 @@ func (m *Migrator) Finish(ctx context.Context, number uint64) ([]Event, error) {
 				case !s.expanded():
 					return conflict("%s, step %d: the expansion is %s (complete it with idb migrate up or down)", r.Name, i+1, s.State)
 				default:
-					if err := x.finish(ctx, r, i); err != nil {
-						return err
-					}
+					actions = append(actions, action{record: r, step: i, finish: true})
 				}
 			}
 		}
-		return nil
+		return x.execute(ctx, actions, noCheck)
 	})
 }
 
@@ -142,7 +215,10 @@ func (m *Migrator) DownTo(ctx context.Context, number uint64) ([]Event, error) {
 				}
 			}
 		}
-		err := x.checkHistory(ctx, actions)
+		err := x.checkDatabases(actions)
+		if err == nil {
+			err = x.checkHistory(ctx, actions)
+		}
 		for i := 0; err == nil && i < len(actions); i++ {
 			err = x.undo(ctx, actions[i].record, actions[i].step)
 		}
@@ -152,10 +228,16 @@ func (m *Migrator) DownTo(ctx context.Context, number uint64) ([]Event, error) {
 
 // Accept records the current text of a migration that has begun, and runs nothing. Pending steps and the
 // reverse of an update take their new definitions. With skip, a step that has failed or was interrupted counts
-// as complete; its job must have ended.
+// as complete; its job must have ended. For a migration that is PartlyUndone, skip says that the kept documents
+// have been corrected, so the next Up changes them too.
 func (m *Migrator) Accept(ctx context.Context, file Migration, skip bool) error {
 	_, err := m.run(ctx, false, func(x *execution) error {
 		old := x.record(file.Number)
+		if skip && (old == nil || old.has(StepPending) && !old.has(StepApplying) && !old.has(StepUndoing)) {
+			if n, err := m.acceptKept(ctx, &file); err != nil || n > 0 && old == nil {
+				return err
+			}
+		}
 		if old == nil {
 			return conflict("%s has not been applied", file.Name)
 		}
@@ -175,6 +257,11 @@ func (m *Migrator) Accept(ctx context.Context, file Migration, skip bool) error 
 		if err := m.validate(ctx, &file); err != nil {
 			return err
 		}
+		if state := next.status().State; state == Applied || state == Expanded || state == Pending {
+			if err := m.release(ctx, old.Steps); err != nil {
+				return err
+			}
+		}
 		return x.save(ctx, next, false)
 	})
 	return err
@@ -186,6 +273,9 @@ type action struct {
 	step   int
 	finish bool
 }
+
+// begun reports whether the action continues a step that may have had a part of its effect.
+func (a *action) begun() bool { return !a.finish && a.record.Steps[a.step].State == StepApplying }
 
 // execution is one call of a Migrator, on one state of the records.
 type execution struct {

@@ -1,9 +1,15 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"slices"
+	"strings"
 
+	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/reference"
 )
 
 // PlanOptions select what Plan reports.
@@ -14,6 +20,8 @@ type PlanOptions struct {
 	Samples int
 	// Progress is called after each page of documents. It may be nil.
 	Progress func(collection string, examined uint64)
+
+	skipSchemas bool // a schema alone is no reason to read the documents
 }
 
 // PlannedStep is what one step would do to the current documents.
@@ -28,44 +36,115 @@ type PlannedStep struct {
 	api.StepEffect
 }
 
+// Problem returns why Up would not run the step, or nil. Documents that violate a new schema are no obstacle.
+func (s *PlannedStep) Problem() error {
+	where := fmt.Sprintf("%s, step %d (%s)", s.Migration, s.Step, s.What)
+	if s.Failed > 0 && s.Kind != SetSchema {
+		message := fmt.Sprintf("%s: it would fail on %d of the documents", where, s.Failed)
+		if i := slices.IndexFunc(s.Samples, func(d api.StepSample) bool { return d.Error != "" }); i >= 0 {
+			message += fmt.Sprintf(", such as %q: %s", s.Samples[i].ID, s.Samples[i].Error)
+		}
+		return &client.Error{Code: cmp.Or(s.Code, api.CodeUpdateFailed), Op: "migrate", Message: message + " (correct the documents or the step)"}
+	}
+	if len(s.Dependents) == 0 {
+		return nil
+	}
+	var names []string
+	for _, d := range s.Dependents {
+		names = append(names, fmt.Sprintf("the %s uses %s", d.What, d.Field))
+	}
+	return conflict("%s: it removes or exposes a name that is in use: %s (drop or replace them first, or accept that with --no-check)", where, strings.Join(names, ", "))
+}
+
 // Plan validates what Up would do, tries it on every document, and changes nothing. Each step sees the
-// results of those before it. It does not check unique indexes or references.
+// results of those before it.
 func (m *Migrator) Plan(ctx context.Context, files []Migration, o PlanOptions) ([]PlannedStep, error) {
 	l, err := m.load(ctx)
 	if err != nil {
 		return nil, err
 	}
+	for i := range files {
+		if r := l.record(files[i].Number); r != nil {
+			if next, failed := r.corrected(&files[i]); next != nil {
+				if failed >= 0 && failed < len(next.Steps) {
+					next.Steps[failed].State = StepApplying // it is yet to be undone
+				}
+				*r = *next
+			}
+		}
+	}
 	actions, err := l.pending(ctx, files, o.UpOptions)
 	if err != nil {
 		return nil, err
 	}
+	return m.plan(ctx, actions, o)
+}
+
+// check returns the first problem of some steps.
+func (m *Migrator) check(ctx context.Context, actions []action) error {
+	plan, err := m.plan(ctx, actions, PlanOptions{Samples: 1, Progress: m.Checking, skipSchemas: true})
+	for i := 0; err == nil && i < len(plan); i++ {
+		err = plan[i].Problem()
+	}
+	return err
+}
+
+func (m *Migrator) plan(ctx context.Context, actions []action, o PlanOptions) ([]PlannedStep, error) {
 	plan := make([]PlannedStep, len(actions))
 	var scans []*scan
 	named := map[string]*scan{} // by the collection's name at the current step
+	scanOf := func(name string) *scan {
+		if named[name] == nil {
+			samples := uint32(min(max(o.Samples, 0), api.MaxPlanSamples))
+			named[name] = &scan{request: api.PlanStepsRequest{Collection: m.name(name), Scan: true, Samples: samples}}
+			scans = append(scans, named[name])
+		}
+		return named[name]
+	}
 	for i, a := range actions {
-		record := &a.record.Steps[a.step]
-		s := &record.Step
+		s := &a.record.Steps[a.step].Step
 		plan[i] = PlannedStep{Migration: a.record.Name, Step: a.step + 1, Kind: s.Kind, What: s.String()}
 		steps, err := planned(s, m.db.Now().Time())
 		if a.finish {
 			plan[i].What = "finish " + s.Collection
-			steps[0].Body, err = encode(s.expansion("", api.KeepNew))
+			steps[0].Body, err = encode(s.expansion(a.record.Name, api.KeepNew))
+		} else if s.Kind == Expand {
+			steps[0].Body, err = encode(s.expansion(a.record.Name, api.KeepBoth))
+		} else if s.Kind == Update {
+			var args api.MigrationUpdate
+			if args, err = m.updateArgs(ctx, s, m.db.Now().Time(), keptPrefix(a.record.Name, a.step, s)); err == nil {
+				steps[0].Body, err = encode(args)
+			}
 		}
 		if err != nil {
 			return nil, err
 		}
-		sc := named[s.Collection]
-		if sc == nil {
-			sc = &scan{request: api.PlanStepsRequest{Collection: m.name(s.Collection), Scan: true, Samples: uint32(min(max(o.Samples, 0), api.MaxPlanSamples))}}
-			scans, named[s.Collection] = append(scans, sc), sc
-		}
-		switch sc.uncertain = sc.uncertain || record.State == StepApplying && s.Kind != CreateIndex; {
-		case s.Kind == RenameCollection:
+		sc := scanOf(s.Collection)
+		sc.uncertain = sc.uncertain || a.begun() && s.Kind != CreateIndex
+		switch s.Kind {
+		case RenameCollection:
+			if err := m.checkHook(ctx, sc.request.Collection, &plan[i]); err != nil {
+				return nil, err
+			}
 			named[s.text("to")], named[s.Collection] = sc, &scan{}
-		case len(steps) > 0 && s.Kind != CreateIndex && !sc.uncertain:
-			plan[i].Counted = s.Kind != RemoveSchema
-			sc.request.Steps, sc.results = append(sc.request.Steps, steps[0]), append(sc.results, &plan[i].StepEffect)
+		case DropIndex:
+			sc.drop("index " + s.text("name"))
+		case DropReference:
+			sc.drop("reference " + s.text("field"))
+		case SetSchema, RemoveSchema:
+			sc.drop("schema")
+		case AddReference:
+			to := cmp.Or(scanOf(s.text("to")).request.Collection, m.name(s.text("to")))
+			steps[0].Body = reference.Encode([]client.Reference{s.reference(to)})
 		}
+		if len(steps) == 0 || sc.uncertain {
+			continue
+		}
+		plan[i].Counted = s.Kind != RemoveSchema && (s.Kind != CreateIndex || steps[0].Index.Unique || steps[0].Index.Kind != "")
+		sc.needed = sc.needed || plan[i].Counted && (s.Kind != SetSchema || !o.skipSchemas)
+		steps[0].Dropped, sc.dropped = sc.dropped, nil
+		sc.request.Steps = append(sc.request.Steps, steps[0])
+		sc.results = append(sc.results, &result{PlannedStep: &plan[i]})
 	}
 	for _, sc := range scans {
 		if err := unless(sc.run(ctx, m, o.Progress), api.CodeCollectionNotFound); err != nil {
@@ -75,33 +154,104 @@ func (m *Migrator) Plan(ctx context.Context, files []Migration, o PlanOptions) (
 	return plan, nil
 }
 
+// checkHook makes the hook of a plugin a dependent of a rename, because it stays with the old name.
+func (m *Migrator) checkHook(ctx context.Context, collection string, s *PlannedStep) error {
+	if collection == "" { // an earlier step creates it
+		return nil
+	}
+	reply, err := m.db.PlanSteps(ctx, &api.PlanStepsRequest{Collection: collection})
+	if err == nil && reply.Hooked {
+		s.Dependents = []api.Dependent{{What: "hook of a plugin", Field: collection}}
+	}
+	return err
+}
+
 // scan tries the steps of one collection.
 type scan struct {
 	request   api.PlanStepsRequest
-	results   []*api.StepEffect
-	uncertain bool // a step has changed some of the documents
+	results   []*result
+	dropped   []string // since the last of the request's steps
+	needed    bool     // a step may fail on a document
+	uncertain bool     // a step has changed some of the documents
+}
+
+// result sums the pages of one step.
+type result struct {
+	*PlannedStep
+	dependents   []api.Dependent
+	droppedLater []string
+	values       map[[16]byte]struct{} // the unique values of the documents so far
+}
+
+// drop notes that a step drops or replaces a dependent.
+func (sc *scan) drop(what string) {
+	sc.dropped = append(sc.dropped, what)
+	for _, r := range sc.results {
+		r.droppedLater = append(r.droppedLater, what)
+	}
 }
 
 func (sc *scan) run(ctx context.Context, m *Migrator, progress func(string, uint64)) error {
-	for examined, more := uint64(0), len(sc.results) > 0; more; more = sc.request.After != "" {
+	for examined, more := uint64(0), sc.needed; more; more = sc.request.After != "" {
 		reply, err := m.db.PlanSteps(ctx, &sc.request)
 		if err != nil {
 			return err
 		}
-		for i, page := range reply.Effects {
-			sum := sc.results[i]
-			kept := map[bool]uint32{}
-			for _, sample := range append(sum.Samples, page.Samples...) {
-				if failed := sample.Error != ""; kept[failed] < sc.request.Samples {
-					sum.Samples = append(sum.Samples[:kept[true]+kept[false]], sample)
-					kept[failed]++
-				}
+		for i := range reply.Effects {
+			if r := sc.results[i]; reply.Constraints || r.Kind != CreateIndex {
+				r.add(&reply.Effects[i], int(sc.request.Samples))
+			} else {
+				r.Counted = false
 			}
-			sum.Matched, sum.Changed, sum.Failed, sum.Lossy = sum.Matched+page.Matched, sum.Changed+page.Changed, sum.Failed+page.Failed, sum.Lossy+page.Lossy
 		}
-		if sc.request.After, examined = reply.Next, examined+reply.Examined; progress != nil {
+		sc.request.After = reply.Next
+		examined += reply.Examined
+		if progress != nil {
 			progress(sc.request.Collection, examined)
 		}
 	}
+	for _, r := range sc.results {
+		for _, d := range r.dependents {
+			if d.Lost > 0 && (d.Renamed || d.Left == 0) && !slices.Contains(r.droppedLater, d.What) {
+				r.Dependents = append(r.Dependents, d)
+			}
+		}
+	}
 	return nil
+}
+
+// add adds a page, and keeps so many changes and as many failures.
+func (r *result) add(page *api.StepEffect, samples int) {
+	if r.values == nil {
+		r.values = map[[16]byte]struct{}{}
+	}
+	for _, v := range page.Values {
+		var hash [16]byte
+		copy(hash[:], v.Hash)
+		if _, held := r.values[hash]; held {
+			page.Failed++
+			page.Code = cmp.Or(page.Code, api.CodeDuplicateValue)
+			page.Samples = append(page.Samples, api.StepSample{ID: v.ID, Error: "another document would have the same value in the " + v.What})
+		}
+		r.values[hash] = struct{}{}
+	}
+	kept := map[bool]int{}
+	r.Samples = slices.DeleteFunc(append(r.Samples, page.Samples...), func(d api.StepSample) bool {
+		kept[d.Error != ""]++
+		return kept[d.Error != ""] > samples
+	})
+	r.Matched += page.Matched
+	r.Changed += page.Changed
+	r.Failed += page.Failed
+	r.Lossy += page.Lossy
+	r.Code = cmp.Or(r.Code, page.Code)
+	for _, d := range page.Dependents {
+		i := slices.IndexFunc(r.dependents, func(e api.Dependent) bool { return e.What == d.What && e.Field == d.Field })
+		if i < 0 {
+			r.dependents = append(r.dependents, d)
+			continue
+		}
+		r.dependents[i].Lost += d.Lost
+		r.dependents[i].Left += d.Left
+	}
 }

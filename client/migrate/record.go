@@ -19,10 +19,11 @@ import (
 //	head             changes with every record, so that all transitions have one order
 //	migration/NUMBER a record
 //	receipt/JOB      api.MigrationUpdate.Receipt
+//	kept/STEP/HASH   api.KeptID
 //	promotion        api.PromotionRecord
 const DefaultRecords = api.MigrationRecords
 
-const headID, recordPrefix, receiptPrefix = "head", "migration/", "receipt/"
+const headID, recordPrefix, receiptPrefix, keptRecords = "head", "migration/", "receipt/", "kept/"
 
 // recordFormat is the version of the documents.
 const recordFormat = 1
@@ -61,7 +62,10 @@ type undo struct {
 	Since    client.Timestamp `idb:"since,omitempty"`    // before the job's first write
 	Complete bool             `idb:"complete,omitempty"` // the step was applied to the end
 	Index    string           `idb:"index,omitempty"`    // the index that the step creates; empty: it existed
-	Previous []byte           `idb:"previous,omitempty"` // the replaced schema, or the api.IndexInfo of the dropped index
+	Previous []byte           `idb:"previous,omitempty"` // the replaced schema or reference, or the api.IndexInfo of the dropped index
+	Number   uint32           `idb:"number,omitempty"`   // of the collection of an update or an expansion
+	// Rollback says that the step is returning to its previous state because it has failed, and not for Down.
+	Rollback bool `idb:"rollback,omitempty"`
 }
 
 // States of a step.
@@ -91,6 +95,31 @@ func newRecord(m *Migration) *record {
 	return r
 }
 
+// failed reports whether the step has stopped before its end, and may have had a part of its effect.
+func (s *stepRecord) failed() bool { return s.State == StepApplying && s.Error != "" }
+
+// corrected returns an unfinished record with the steps of its changed file. undo is the failed step that has to be
+// undone first, or -1. It returns nil if a step has changed that is complete or running.
+func (r *record) corrected(file *Migration) (next *record, undo int) {
+	if r.Checksum == file.Checksum || !slices.ContainsFunc(r.Steps, func(s stepRecord) bool { return !s.complete() }) {
+		return nil, -1
+	}
+	next, undo = newRecord(file), -1
+	for i, s := range r.Steps {
+		switch same := i < len(file.Steps) && s.Step.sameEffect(&file.Steps[i]); {
+		case s.State == StepPending:
+		case same && (s.complete() || s.failed()):
+			s.Step = file.Steps[i]
+			next.Steps[i] = s
+		case s.failed():
+			undo = i
+		default:
+			return nil, -1
+		}
+	}
+	return next, undo
+}
+
 func (r *record) has(state string) bool {
 	return slices.ContainsFunc(r.Steps, func(s stepRecord) bool { return s.State == state })
 }
@@ -112,6 +141,7 @@ type ledger struct {
 	m         *Migrator
 	head      head
 	records   []*record // by number
+	databases []string  // of a branch: those that it is a copy of, and its own
 	inherited bool      // they are those of a branch's source, and not stored yet
 }
 
@@ -126,15 +156,25 @@ func (m *Migrator) load(ctx context.Context) (*ledger, error) {
 	if err != nil {
 		return nil, err
 	}
+	l, err := m.readBranch(ctx, branch)
+	if err != nil {
+		return nil, err
+	}
+	l.databases = []string{branch.Name}
+	for err == nil && !slices.Contains(l.databases, branch.Source) { // it may be a branch of a branch
+		l.databases = append(l.databases, branch.Source)
+		branch, err = m.db.Branch(ctx, branch.Source)
+	}
+	return l, unless(err, api.CodeCollectionNotFound)
+}
+
+func (m *Migrator) readBranch(ctx context.Context, branch client.Branch) (*ledger, error) {
 	l, err := m.read(ctx, m.records())
 	if err != nil || l.head.Token != "" {
 		return l, err
 	}
 	// A branch begins with the records that its source had when it was copied.
-	if l, err = m.read(ctx, m.Records); err == nil && l.head.UpdatedAt > branch.At {
-		l, err = m.read(ctx, m.Records, client.AtTimestamp(branch.At))
-	}
-	if err != nil {
+	if l, err = m.readAt(ctx, branch); err != nil {
 		return nil, err
 	}
 	for _, r := range l.records {
@@ -144,6 +184,29 @@ func (m *Migrator) load(ctx context.Context) (*ledger, error) {
 	}
 	l.head, l.inherited = head{}, true
 	return l, nil
+}
+
+// readAt returns the records of a branch's source as they were at the copy. After a restore they have no history,
+// but each says when it has last changed.
+func (m *Migrator) readAt(ctx context.Context, branch client.Branch) (*ledger, error) {
+	now, err := m.read(ctx, m.Records)
+	if err != nil || now.head.UpdatedAt <= branch.At {
+		return now, err
+	}
+	then, err := m.read(ctx, m.Records, client.AtTimestamp(branch.At))
+	lost := errors.Is(err, client.ErrHistoryExpired)
+	if err == nil && then.head.Token == "" { // there were none, unless the cluster was restored since
+		source, missing := m.db.DescribeCollection(ctx, branch.Sources[0])
+		lost = missing == nil && client.Timestamp(source.CreatedAt) > branch.At
+	}
+	changed := slices.ContainsFunc(now.records, func(r *record) bool { return !r.UpdatedAt.Before(branch.At.Time()) })
+	switch {
+	case !lost:
+		return then, err
+	case !changed && !now.head.Down:
+		return now, nil
+	}
+	return nil, conflict("the migrations that the source of %s had when it was copied are no longer in the history (create the branch again)", m.Branch)
 }
 
 // read reads the head first, so a save fails if the records are newer than it.

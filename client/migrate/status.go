@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/impossibledb/idb/client/api"
 )
 
 // Status is the state of one migration.
@@ -18,6 +20,8 @@ type Status struct {
 	Checksum    string       `json:"checksum"`           // the recorded one, or else the file's
 	UpdatedAt   time.Time    `json:"updatedAt,omitzero"` // of the last change of its state
 	Steps       []StepStatus `json:"steps"`
+	// Kept has the IDs of the first documents that an undo has left with the change of a step.
+	Kept []string `json:"kept,omitempty"`
 }
 
 // StepStatus is the state of one step.
@@ -26,6 +30,10 @@ type StepStatus struct {
 	State string `json:"state"`
 	Job   string `json:"job,omitempty"`   // while it is applied, finished or undone by a job
 	Error string `json:"error,omitempty"` // why the last attempt failed
+	// Remaining is about how many documents the job has yet to visit.
+	Remaining uint64 `json:"remaining,omitempty"`
+	// Kept is how many documents still have the change of a pending step. The step does not change them again.
+	Kept uint64 `json:"kept,omitempty"`
 }
 
 // States of a migration.
@@ -35,6 +43,8 @@ const (
 	Failed     = "failed"
 	Expanded   = "expanded" // applied, and documents have two shapes until Finish
 	Applied    = "applied"
+	// PartlyUndone is Pending, but some documents were written since an update and keep its change.
+	PartlyUndone = "partly undone"
 )
 
 // Problems of a migration's file.
@@ -63,7 +73,56 @@ func (m *Migrator) Status(ctx context.Context, files []Migration) ([]Status, err
 	if err != nil {
 		return nil, err
 	}
-	return l.status(files), nil
+	all := l.status(files)
+	kept, err := m.countKept(ctx, keptRecords)
+	for i := 0; err == nil && i < len(all); i++ {
+		err = m.countRemaining(ctx, &all[i])
+		r := l.record(all[i].Number)
+		if r == nil {
+			r = newRecord(&files[slices.IndexFunc(files, func(m Migration) bool { return m.Number == all[i].Number })])
+		}
+		if err == nil && kept > 0 {
+			err = m.describeKept(ctx, r, &all[i])
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return all, nil
+}
+
+func (m *Migrator) countRemaining(ctx context.Context, s *Status) error {
+	for i := range s.Steps {
+		if step := &s.Steps[i]; step.Job != "" {
+			info, err := m.db.Job(ctx, step.Job)
+			if unless(err, api.CodeJobNotFound) != nil {
+				return err
+			}
+			step.Remaining = info.Total - min(info.Done, info.Total)
+		}
+	}
+	return nil
+}
+
+func (m *Migrator) describeKept(ctx context.Context, r *record, s *Status) (err error) {
+	for i := range r.Steps {
+		if r.Steps[i].Step.Kind != Update || r.Steps[i].State != StepPending {
+			continue
+		}
+		prefix := keptPrefix(r.Name, i, &r.Steps[i].Step)
+		if s.Steps[i].Kept, err = m.countKept(ctx, prefix); err != nil {
+			return err
+		}
+		if s.Steps[i].Kept > 0 && s.Kept == nil {
+			if s.Kept, err = m.listKept(ctx, prefix); err != nil {
+				return err
+			}
+		}
+	}
+	if s.State == Pending && s.Kept != nil {
+		s.State = PartlyUndone
+	}
+	return nil
 }
 
 // Recorded lists the migrations that have begun, without regard to files.
@@ -76,17 +135,20 @@ func (m *Migrator) Recorded(ctx context.Context) ([]Status, error) {
 }
 
 func (l *ledger) status(files []Migration) (all []Status) {
-	checksums := map[uint64]string{}
+	checksums, correctable := map[uint64]string{}, map[uint64]bool{}
 	for i := range files {
-		if checksums[files[i].Number] = files[i].Checksum; l.record(files[i].Number) == nil {
+		checksums[files[i].Number] = files[i].Checksum
+		if r := l.record(files[i].Number); r == nil {
 			all = append(all, newRecord(&files[i]).status())
+		} else if next, _ := r.corrected(&files[i]); next != nil {
+			correctable[r.Number] = true
 		}
 	}
 	for _, r := range l.records {
 		s := r.status()
 		if checksum, ok := checksums[r.Number]; !ok {
 			s.Problem = Missing
-		} else if checksum != r.Checksum {
+		} else if checksum != r.Checksum && !correctable[r.Number] {
 			s.Problem = Changed
 		}
 		all = append(all, s)

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/reference"
 )
 
 // Kinds of steps, as files name them.
@@ -23,6 +25,8 @@ const (
 	DropIndex        = "dropIndex"
 	CreateCollection = "createCollection"
 	RenameCollection = "renameCollection"
+	AddReference     = "addReference"
+	DropReference    = "dropReference"
 )
 
 // Step is one step of a migration.
@@ -72,8 +76,12 @@ var (
 		DropIndex:        {collectionKey, {"name", aString, true}},
 		CreateCollection: {collectionKey},
 		RenameCollection: {collectionKey, {"to", aString, true}},
+		AddReference:     {collectionKey, {"field", aString, true}, {"to", aString, true}, {"onDelete", aString, false}},
+		DropReference:    {collectionKey, {"field", aString, true}},
 	}
-	stepKinds = strings.Join([]string{Update, Expand, SetSchema, RemoveSchema, CreateIndex, DropIndex, CreateCollection, RenameCollection}, ", ")
+	stepKinds = strings.Join([]string{
+		Update, Expand, SetSchema, RemoveSchema, CreateIndex, DropIndex, CreateCollection, RenameCollection, AddReference, DropReference,
+	}, ", ")
 )
 
 // maxSteps bounds the steps of one file.
@@ -229,8 +237,23 @@ func (s *Step) String() string {
 		return fmt.Sprintf("dropIndex %s (%s)", s.Collection, s.text("name"))
 	case RenameCollection:
 		return fmt.Sprintf("renameCollection %s to %s", s.Collection, s.text("to"))
+	case AddReference, DropReference:
+		return fmt.Sprintf("%s %s (%s)", s.Kind, s.Collection, s.text("field"))
 	}
 	return s.Kind + " " + s.Collection
+}
+
+// sameEffect reports whether two steps differ at most in their reverses.
+func (s *Step) sameEffect(other *Step) bool {
+	if s.Kind == Update && other.Kind == Update {
+		return s.Collection == other.Collection && without(s.Args, "reverse").Equal(without(other.Args, "reverse"))
+	}
+	return s.Kind == other.Kind && s.Collection == other.Collection && s.Args.Equal(other.Args)
+}
+
+// reference returns what an addReference step adds, with the present name of its target.
+func (s *Step) reference(to string) client.Reference {
+	return client.Reference{Field: s.text("field"), To: to, OnDelete: cmp.Or(reference.Action(s.text("onDelete")), client.Restrict)}
 }
 
 func (s *Step) index() (x client.Index) {

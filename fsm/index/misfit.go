@@ -28,6 +28,12 @@ const (
 	misfitCode    = " (code "
 )
 
+// Checks reports whether some documents may not fit the index.
+func (x *Index) Checks() bool {
+	_, ok := x.kind.(Checker)
+	return ok
+}
+
 // Misfit says why a document does not fit the index; empty: it fits, or the filter leaves it out.
 // MisfitCode finds MongoDB's code in the text.
 func (x *Index) Misfit(id string, body doc.Raw) string {

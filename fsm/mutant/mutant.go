@@ -179,6 +179,9 @@ const (
 	VisitUnfenced        Name = "visit-unfenced"         // a batch of a submitted job commits without validating its checkpoint
 	ResidentStale        Name = "resident-stale"         // the codes in memory do not learn which entries were written
 	ResidentTimeless     Name = "resident-timeless"      // the codes in memory serve a read from before they were built
+	RevertUnordered      Name = "revert-unordered"       // a revert ignores the references and unique values between documents
+	RevertMovesToEnd     Name = "revert-moves-to-end"    // a revert gives a reinserted document a new creation timestamp
+	MigrationRepeatsKept Name = "migration-repeats-kept" // an update changes the documents again that its undo has kept
 	BranchReadsLatest    Name = "branch-reads-latest"    // a branch copies current versions, not those of its timestamp
 	ColumnOfPart         Name = "column-of-part"         // a read that ends inside a partition leaves a column
 	ColumnOfSome         Name = "column-of-some"         // a sparse or partial index makes columns

@@ -39,6 +39,8 @@ type Options struct {
 	Functions Functions
 	// Stored marks a schema or a policy. The memory that other queries use does not make its parsing fail.
 	Stored bool
+	// SchemaPaths makes the dotted names of a Stored $jsonSchema paths, as they are in a query.
+	SchemaPaths bool
 
 	collator  *collation.Order // Collation, parsed
 	allowance *allowance       // see Shared

@@ -9,8 +9,8 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// schema is a parsed JSON Schema. Two dialects share it: MongoDB's $jsonSchema, which is draft 4 with
-// bsonType and without references, and 2020-12 (schema_2020.go).
+// schema is a parsed JSON Schema. Three dialects share it: MongoDB's $jsonSchema, which is draft 4 with
+// bsonType and without references, 2020-12 (schema_2020.go) and draft-07 (schema_draft7.go).
 type schema struct {
 	raw   doc.Raw
 	at    *place
@@ -72,6 +72,7 @@ type rule struct {
 	needs       [][]string     // ruleDependents: by name; nil where subs has a schema
 	patterns    []*pattern
 	subs        []*schema // ruleIf: if, then and else, of which the last two may be nil
+	paths       bool      // its dotted names are paths; see schema_paths.go
 	dynamic     string    // ruleRef: the $dynamicAnchor to look for
 }
 
@@ -107,6 +108,7 @@ func (p *schemaParser) keywords(s *schema, depth int, keyword func(s *schema, r 
 		if err := keyword(s, r, depth+1); err != nil {
 			return err
 		}
+		r.paths = p.refs == nil && (!p.Stored || p.SchemaPaths) && r.namesPaths()
 		if r.op != 0 {
 			s.rules = append(s.rules, r)
 		}

@@ -38,6 +38,7 @@ type schemaRefs struct {
 	byStart   map[*byte]*schema    // by the first byte of raw
 	dynamic   map[string][]*schema // by $dynamicAnchor, of all resources
 	applied   map[*schema]applied
+	draft7    bool
 }
 
 func newSchemaParser(p *parser) *schemaParser {
@@ -46,10 +47,11 @@ func newSchemaParser(p *parser) *schemaParser {
 	}}
 }
 
-// ParseSchema reads a JSON Schema of the dialect 2020-12, which may also have MongoDB's keyword bsonType.
+// ParseSchema reads a JSON Schema of the dialect 2020-12 or draft-07, which may also have MongoDB's keyword bsonType.
 // It loads nothing: a reference to another document is an error.
 func ParseSchema(raw doc.Raw) (*Schema, error) {
 	p := newSchemaParser(newStoredParser())
+	p.refs.draft7 = IsDraft7(raw)
 	root, err := p.parse(nil, raw, 1)
 	if err == nil {
 		err = p.refs.link()
@@ -73,13 +75,16 @@ func (p *schemaParser) parse2020(at *place, v doc.Raw, depth int) (s *schema, er
 	x.all, x.byStart[&v[0]] = append(x.all, s), s
 	outer := x.current
 	defer func() { x.current = outer }()
-	if id, ok := doc.Field(v, "$id"); ok || outer == nil {
+	if id := x.resourceID(v); id != nil || outer == nil {
 		if x.current, err = x.newResource(s, id); err != nil {
 			return nil, err
 		}
 	}
 	if s.resource = x.current; v.Kind() == doc.KindBool {
 		return s, nil
+	}
+	if x.draft7 {
+		return s, p.parseDraft7(s, depth)
 	}
 	return s, p.keywords(s, depth, p.keyword2020)
 }
@@ -116,7 +121,7 @@ func (p *schemaParser) keyword2020(s *schema, r *rule, depth int) (err error) {
 	switch name := r.at.name; name {
 	case "$schema":
 		if strings.TrimSuffix(text, "#") != metaSchema {
-			return r.at.bad(codeFailedToParse, "the dialect %s is not supported: convert the schema to %s", show(r.value), metaSchema)
+			return r.at.bad(codeFailedToParse, "the dialect %s is not supported: convert the schema to draft-07 or %s", show(r.value), metaSchema)
 		}
 	case "$jsonSchema", "validator":
 		if s.at == nil {

@@ -21,9 +21,10 @@ type Schema struct {
 	NamesID bool
 }
 
-// ParseMongoSchema reads the value of $jsonSchema.
-func ParseMongoSchema(raw doc.Raw) (*Schema, error) {
+// ParseMongoSchema reads the value of $jsonSchema. paths is Options.SchemaPaths.
+func ParseMongoSchema(raw doc.Raw, paths bool) (*Schema, error) {
 	p := newStoredParser()
+	p.SchemaPaths = paths
 	root, err := p.schema(nil, raw, 1)
 	return &Schema{root: root, allowance: p.allowance}, err
 }
@@ -197,6 +198,9 @@ func (c *schemaCheck) goesOn(f *SchemaFailure) bool { return f != nil && c.room 
 
 // holds evaluates a rule. It adds the details of a failure to f, unless that is nil.
 func (c *schemaCheck) holds(r *rule, v doc.Raw, seen []bool, f *SchemaFailure) bool {
+	if r.paths {
+		return c.holdsByPath(r, v, f)
+	}
 	switch r.op {
 	case ruleNever:
 		return false

@@ -65,7 +65,7 @@ func TestSchema2020Rejected(t *testing.T) {
 		`{"items":[{}]}`:                       "items: a schema is a document or a bool",
 		`{"pattern":"("}`:                      "pattern: the regular expression",
 		`{"dependencies":{}}`:                  "use dependentRequired",
-		`{"$schema":"http://json-schema.org/draft-07/schema#"}`:                 "$schema: the dialect",
+		`{"$schema":"http://json-schema.org/draft-04/schema#"}`:                 "$schema: the dialect",
 		`{"not":{"$ref":"other.json"}}`:                                         `not.$ref: "other.json" is outside this schema`,
 		`{"$ref":"#/const","const":{}}`:                                         "refers to no subschema",
 		`{"$ref":"#"}`:                                                          "$ref: the reference is cyclic",
@@ -106,7 +106,7 @@ func FuzzSchema(f *testing.F) {
 		if badSchema != nil || badValue != nil {
 			return
 		}
-		for _, parse := range []func(doc.Raw) (*Schema, error){ParseSchema, ParseMongoSchema} {
+		for _, parse := range []func(doc.Raw) (*Schema, error){ParseSchema, func(v doc.Raw) (*Schema, error) { return ParseMongoSchema(v, true) }} {
 			s, err := parse(raw)
 			if err != nil {
 				continue
@@ -117,4 +117,60 @@ func FuzzSchema(f *testing.F) {
 			}
 		}
 	})
+}
+
+// The results are those of MongoDB 8.0.
+func TestDottedNamesArePaths(t *testing.T) {
+	docs := strings.Fields(`{} {"a":{"b":"x"}} {"a":{"b":5}} {"a.b":"x"} {"a":[{"b":5}]} {"a":[{"b":"x"},{"b":5}]} {"a":{"b":["x"]}}
+		{"a":[[{"b":5}]]} {"a":["x",5]} {"a":[{"b":1},{"b":9}]} {"a":{"b":"x"},"z":1} {"z":1}`)
+	for schema, want := range map[string]string{
+		`{"required":["a.b"]}`:                                 "1 2 4 5 6 9 10",
+		`{"required":["a.0"]}`:                                 "4 5 7 8 9",
+		`{"properties":{"a.b":{"bsonType":"string"}}}`:         "0 1 3 5 7 8 10 11",
+		`{"properties":{"a.b":{"minimum":3,"maximum":6}}}`:     "0 1 2 3 4 5 6 7 8 9 10 11",
+		`{"properties":{"a.b":{"minLength":2}}}`:               "0 2 3 4 6 7 8 9 11",
+		`{"properties":{"a.b":{"not":{"bsonType":"string"}}}}`: "0 2 3 4 6 7 8 9 11",
+		`{"dependencies":{"a.b":["z"]}}`:                       "0 3 7 8 10 11",
+		`{"dependencies":{"a.b":{"required":["z"]}}}`:          "0 3 7 8 10 11",
+		`{"dependencies":{"z":["a.b"]}}`:                       "0 1 2 3 4 5 6 7 8 9 10",
+	} {
+		s, err := ParseMongoSchema(schemaJSON(t, schema), true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := passing(t, s, docs); got != want {
+			t.Errorf("%s accepts %s, want %s", schema, got, want)
+		}
+	}
+}
+
+func TestDraft7(t *testing.T) {
+	docs := strings.Fields(`{"a":[1]} {"a":[1,2]} {"a":["x"]} {"b":1} {"b":1,"c":"x"}`)
+	for keywords, want := range map[string]string{
+		`"properties":{"a":{"items":[{"type":"integer"}],"additionalItems":false}}`:                           "0 3 4",
+		`"dependencies":{"b":["c"],"a":false}`:                                                                "4",
+		`"definitions":{"t":{"type":"string"}},"properties":{"c":{"$ref":"#/definitions/t","minLength":9}}`:   "0 1 2 3 4",
+		`"definitions":{"t":{"$id":"#text","type":"string"}},"properties":{"b":{"allOf":[{"$ref":"#text"}]}}`: "0 1 2",
+		`"prefixItems":[true]`: "not a keyword of draft-07",
+	} {
+		s, err := ParseSchema(schemaJSON(t, `{"$schema":"http://json-schema.org/draft-07/schema#",`+keywords+`}`))
+		if err != nil && !strings.Contains(err.Error(), want) || err == nil && passing(t, s, docs) != want {
+			t.Errorf("%s: %v, want %s", keywords, err, want)
+		}
+	}
+}
+
+// passing returns the positions of the documents that satisfy a schema.
+func passing(t *testing.T, s *Schema, docs []string) string {
+	var all []string
+	for i, d := range docs {
+		ok, failures, err := s.Check(t.Context(), schemaJSON(t, d), true)
+		if err != nil || ok != (len(failures) == 0) {
+			t.Fatalf("%s: %v with the failures %v, %v", d, ok, failures, err)
+		}
+		if ok {
+			all = append(all, fmt.Sprint(i))
+		}
+	}
+	return strings.Join(all, " ")
 }

@@ -43,7 +43,7 @@ func parseClauses(filter doc.Raw, location string, o query.Options) (*clause, er
 			}
 		case "$jsonSchema":
 			c.spec = v
-			c.schema, err = query.ParseMongoSchema(v)
+			c.schema, err = query.ParseMongoSchema(v, o.SchemaPaths)
 		case "$expr", "$alwaysTrue", "$alwaysFalse":
 			c.spec, c.operand = one(name, v), v
 			c.filter, err = query.ParseFilter(c.spec, o)

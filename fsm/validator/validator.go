@@ -15,6 +15,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/jsonschema"
 	"github.com/impossibledb/idb/fsm/query"
 )
 
@@ -37,6 +38,7 @@ type Validator struct {
 	collation doc.Raw
 	filter    *query.Filter
 	clause    func() (*clause, error) // the filter's parts, for explanations
+	paths     bool                    // see jsonschema.FieldPaths
 	timed     bool                    // the filter may use $$NOW
 }
 
@@ -56,6 +58,11 @@ func ParseCollated(body, collation doc.Raw) (*Validator, error) {
 			v.schema, err = query.ParseSchema(value)
 		case FieldValidator:
 			v.raw, v.timed = value, bytes.Contains(value, []byte("$$NOW"))
+		case jsonschema.FieldPaths:
+			var ok bool
+			if v.paths, ok = value.Bool(); !ok {
+				err = invalid(14, name, "expected true or false")
+			}
 		case FieldLevel:
 			var level string
 			level, err = choice(name, value, "strict", "moderate", "off")
@@ -81,7 +88,7 @@ func (v *Validator) parseFilter() (err error) {
 	if err := checkOperators(v.raw); err != nil {
 		return err
 	}
-	options := query.Options{Foreign: true, Stored: true, Collation: v.collation, Now: time.Now().UTC().Truncate(time.Millisecond)}
+	options := query.Options{Foreign: true, Stored: true, SchemaPaths: v.paths, Collation: v.collation, Now: time.Now().UTC().Truncate(time.Millisecond)}
 	v.clause = sync.OnceValues(func() (*clause, error) { return parseClauses(v.raw, "", options) })
 	v.filter, err = query.ParseFilter(v.raw, options)
 	return err

@@ -143,9 +143,14 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 		}
 		c.SetOptions = &placement.SetOptions{Request: id, Collection: name, Options: req.Options, Retention: req.SetRetention, Versions: req.SetVersions, CappedDocuments: req.SetCappedDocuments}
 	case api.AlterCreateIndex, api.AlterReplaceIndex:
-		x, err := CheckIndex(withDefaultCollation(req.Index, v.DefaultCollation(name)), v.Level)
+		x, err := CheckIndex(WithDefaultCollation(req.Index, v.DefaultCollation(name)), v.Level)
 		if err != nil {
 			return nil, BadIndex(name, err)
+		}
+		if req.Action == api.AlterReplaceIndex {
+			if e := r.checkFits(ctx, name, &x.Spec); e != nil {
+				return nil, e
+			}
 		}
 		indexName = x.Spec.Name
 		c.CreateIndex = &placement.CreateIndex{Request: id, Collection: name, Spec: x.Spec, Time: now, Definition: x.Definition, Unbuilt: x.Unbuilt}
@@ -170,6 +175,29 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 		return r.changeStored(ctx, v, req, indexName, c)
 	}
 	return r.ProposeChange(ctx, req, indexName, c)
+}
+
+// checkFits rejects an index that a stored document does not fit, before it replaces one that works. It reads for
+// half of the time that the request has left; the build finds what remains.
+func (r *Engine) checkFits(ctx context.Context, collection string, spec *api.IndexSpec) *api.Error {
+	keys, err := index.New(spec)
+	deadline, _ := ctx.Deadline()
+	if err != nil || !keys.Checks() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+	defer cancel()
+	for d, err := range r.NewSession(nil).Backend().Scan(ctx, api.ScanRequest{Collection: collection, AnyOrder: true}) {
+		if err != nil {
+			break
+		}
+		if why := keys.Misfit(d.ID, d.Body); why != "" {
+			e := api.Refuse(api.CodeBadIndex, "%s: a stored document %s (the index keeps its definition)", collection, why)
+			e.Mongo = index.MisfitCode(why)
+			return e
+		}
+	}
+	return nil
 }
 
 // ProposeChange commits a change, and waits until the shard groups confirm it.

@@ -25,8 +25,7 @@ func (r *Engine) collectionInfo(ctx context.Context, req *api.CollectionRequest)
 	if !ok {
 		return nil, placement.NotFound(v, req.Name)
 	}
-	info := c.Info()
-	return &info, nil
+	return new(c.InfoForWriters()), nil
 }
 
 // settings serves KindSettings.

@@ -57,9 +57,9 @@ func (s *Session) indexCollatedIDs(ctx context.Context, req *api.AlterRequest, b
 	return e
 }
 
-// withDefaultCollation returns a new index with its collection's default collation, unless it has its own. An
+// WithDefaultCollation returns a new index with its collection's default collation, unless it has its own. An
 // index with a version is a copy, and the MongoDB port and the advisor have chosen the collation of theirs.
-func withDefaultCollation(x api.IndexInfo, inherited doc.Raw) api.IndexInfo {
+func WithDefaultCollation(x api.IndexInfo, inherited doc.Raw) api.IndexInfo {
 	switch spec := &x.Spec; {
 	case inherited == nil || spec.Version != 0 || x.Definition != nil || spec.IsAutomatic() || spec.Kind != "":
 	case collation.Omitted(spec.Collation):

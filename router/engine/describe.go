@@ -18,6 +18,9 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 		if e != nil {
 			return nil, e
 		}
+		if req.NamedAt != 0 {
+			return s.describeNamedAt(v, req)
+		}
 		if req.Dropped && (req.Policies || req.PolicyHistory || req.AtTime != 0) {
 			return nil, api.Refuse(api.CodeBadRequest, "dropped collections are described without policies, and as they are now")
 		} else if req.Dropped {
@@ -31,18 +34,7 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 		scope := s.e.Auth.ScopeOf(s.caller)
 		for c := range v.Collections.Named(req.Name) {
 			if !c.Dropping() {
-				d := api.Descriptor{Collection: c.Info(), Version: c.Version, Redacted: !scope.SeesDefinitions(c.Name)}
-				if req.Indexes && !d.Redacted {
-					d.Indexes = listedIndexes(c)
-				}
-				if req.Policies && !d.Redacted {
-					d.Policies = c.Policies
-				} else if p := c.Policy(api.PolicyKeyVault); req.Policies && p != nil { // the SDKs check it before they store a key
-					d.Policies = []api.Policy{*p}
-				}
-				if req.PolicyHistory && !d.Redacted {
-					d.PolicyHistory = c.PolicyHistory
-				}
+				d := describeCollection(c, req, scope.SeesDefinitions(c.Name))
 				if req.AtTime != 0 {
 					if e := describeEarlier(&d, c, req, later); e != nil {
 						return nil, e
@@ -66,6 +58,43 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 		slices.SortFunc(all, func(a, b api.Descriptor) int { return strings.Compare(a.Collection.Name, b.Collection.Name) })
 		return &api.DescribeReply{Descriptors: all}, nil
 	})
+}
+
+// describeCollection omits the definitions that the user may not see.
+func describeCollection(c *placement.Collection, req *api.DescribeRequest, seesDefinitions bool) api.Descriptor {
+	d := api.Descriptor{Collection: c.Info(), Version: c.Version, Redacted: !seesDefinitions}
+	if req.Indexes && !d.Redacted {
+		d.Indexes = listedIndexes(c)
+	}
+	if req.Policies && !d.Redacted {
+		d.Policies = c.Policies
+	} else if p := c.Policy(api.PolicyKeyVault); req.Policies && p != nil { // the SDKs check it before they store a key
+		d.Policies = []api.Policy{*p}
+	}
+	if req.PolicyHistory && !d.Redacted {
+		d.PolicyHistory = c.PolicyHistory
+	}
+	return d
+}
+
+// describeNamedAt lists the collections of an earlier time.
+func (s *Session) describeNamedAt(v *placement.View, req *api.DescribeRequest) (*api.DescribeReply, *api.Error) {
+	if req.Name != "" || req.AtTime != 0 || req.Dropped {
+		return nil, api.Refuse(api.CodeBadRequest, "the collections of an earlier time are described all together, with their latest definitions")
+	}
+	scope := s.e.Auth.ScopeOf(s.caller)
+	var all []api.Descriptor
+	for c := range v.Collections.All() {
+		name := v.NameAt(c, req.NamedAt)
+		if name == "" {
+			continue
+		}
+		d := describeCollection(c, req, scope.SeesDefinitions(name) && scope.SeesDefinitions(c.Name))
+		d.Collection.Name = name
+		all = append(all, d)
+	}
+	slices.SortFunc(all, func(a, b api.Descriptor) int { return strings.Compare(a.Collection.Name, b.Collection.Name) })
+	return &api.DescribeReply{Descriptors: all}, nil
 }
 
 // describeEarlier replaces what a descriptor has of its collection's definition with that of req.AtTime.

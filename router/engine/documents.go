@@ -52,7 +52,9 @@ func (s *Session) commitAudited(ctx context.Context, req *api.CommitRequest) (*a
 	reply, e := r.Commits.Commit(commit.WithSubject(writing, scope.Subject()), req)
 	if e == nil {
 		for i := range req.Collections {
-			r.evictAfter(ctx, req.Collections[i].Name, req.Collections[i].Writes)
+			if s.origin != hook.Revert { // it may exceed a cap on its way to a state that is within it
+				r.evictAfter(ctx, req.Collections[i].Name, req.Collections[i].Writes)
+			}
 		}
 		if slices.ContainsFunc(req.Collections, func(c api.TxnCollection) bool { return scope.Restricted(c.Name) }) {
 			reply.Cost = auth.RedactCost(reply.Cost)
@@ -124,4 +126,39 @@ func (s *Session) checkLabel(req *api.CommitRequest) *api.Error {
 		}
 	}
 	return nil
+}
+
+// evaluate serves KindEvaluate. The result has the fields that hooks derive, unless the user sees only a part of
+// the document. It is the commit that reports a rejection by these hooks.
+func (s *Session) evaluate(ctx context.Context, req *api.EvaluateRequest) (*api.EvaluateReply, *api.Error) {
+	reply, e := s.e.Commits.Evaluate(ctx, req)
+	if e != nil || reply.Body == nil {
+		return reply, e
+	}
+	v := s.e.Opts.Placement.View()
+	c, exists := v.Collection(req.Collection)
+	if !exists || !c.InfoForWriters().Derives {
+		return reply, nil
+	}
+	if s.e.Auth.ScopeOf(s.caller).Rules(c.Name).ConcealsFields() {
+		return reply, nil
+	}
+	change := hook.Change{Collection: c, ID: req.Document.ID, New: reply.Body}
+	if old := req.Document.Body; len(old) > 0 && CheckValue(old, api.MaxFrameBytes) == nil {
+		change.Old = old
+	}
+	var deriving hook.Chain
+	for _, h := range s.e.hooks {
+		if h.Stage == StageDerive || h.Stage == StageFinish {
+			deriving = append(deriving, h.Hook)
+		}
+	}
+	rejection, err := deriving.For(c, hook.User).Run(ctx, &change, s.e.Limits(v))
+	if err != nil {
+		return nil, s.toError(err)
+	}
+	if rejection == nil {
+		reply.Body = change.New
+	}
+	return reply, nil
 }

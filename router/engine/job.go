@@ -49,6 +49,9 @@ type checkpoint struct {
 	Values  map[string]uint64     `json:"values"`
 	Skipped []api.SkippedDocument `json:"skipped"`
 
+	// Numbers has the collections that the job follows, by the names in its arguments.
+	Numbers map[string]uint32 `json:"numbers,omitempty"`
+
 	// Leases are stored before they are placed, so that whichever runner ends the job ends them all.
 	Leases []jobLease `json:"leases"`
 
@@ -93,7 +96,7 @@ type submittedJob struct {
 func (s submittedJob) Spec() jobs.Spec {
 	return jobs.Spec{
 		ID: s.job.ID, Collection: s.job.Collection, Description: s.job.Description, Groups: jobs.Cluster,
-		Revision: fmt.Sprint(s.job.Run, s.job.State), Rest: 1, BusyRest: 4,
+		Revision: fmt.Sprint(s.job.Run, s.job.State), Rest: 1, BusyRest: 2.5,
 	}
 }
 
@@ -126,6 +129,7 @@ type Job struct {
 	Key     string // unique to the submission; the ID of the checkpoint's document
 
 	e        *Engine
+	numbers  map[string]uint32
 	leases   []jobLease
 	renewals map[jobLease]*jobs.Lease
 
@@ -145,6 +149,7 @@ func (r *Engine) newJob(entry *placement.Job, run *jobs.Run) *Job {
 	return &Job{
 		ID: entry.ID, Args: entry.Args, Session: r.NewSession(principal), e: r, Entry: entry, Run: run,
 		Key: fmt.Sprintf("%x%x/job", entry.Run.Time, entry.Run.Random), renewals: map[jobLease]*jobs.Lease{},
+		numbers: map[string]uint32{},
 	}
 }
 
@@ -239,6 +244,7 @@ func (j *Job) claim(ctx context.Context) error {
 		return err
 	}
 	j.leases = j.progress.Leases
+	maps.Copy(j.numbers, j.progress.Numbers)
 	return j.store(ctx, j.progress)
 }
 
@@ -273,6 +279,7 @@ func (j *Job) end(ctx context.Context, kind JobKind) error {
 	o := placement.Outcome{State: c.State, EndedAt: j.committed, Code: c.Code, Message: c.Message}
 	if c.State == api.JobSucceeded {
 		c.Total = c.Done // it was an estimate
+		c.Numbers = nil
 	}
 	c.State, c.Code, c.Message, c.Leases = "", api.CodeOK, "", nil
 	o.Checkpoint = c.encode()
@@ -289,7 +296,7 @@ func (j *Job) store(ctx context.Context, next checkpoint) error {
 // commit commits a transaction together with the next checkpoint.
 func (j *Job) commit(ctx context.Context, tx *session.Tx, next checkpoint) error {
 	defer tx.Rollback(ctx)
-	next.Writer, next.Leases = rand.Int64(), j.leases
+	next.Writer, next.Leases, next.Numbers = rand.Int64(), j.leases, j.numbers
 	body := next.encode()
 	if !mutant.On(mutant.VisitUnfenced) {
 		if err := j.dependOnRecord(ctx, tx); err != nil {

@@ -31,9 +31,9 @@ type jobLease struct {
 // KeepHistory holds a history lease on one collection until the job ends. Each attempt must call it again.
 // It fails with CodeHistoryExpired if the versions of that timestamp are gone.
 func (j *Job) KeepHistory(ctx context.Context, collection string, at hlc.Timestamp) error {
-	_, c, e := j.e.LookupCollection(ctx, collection)
-	if e != nil {
-		return e
+	c, err := j.Collection(ctx, collection)
+	if err != nil {
+		return err
 	}
 	lease := jobLease{uint32(c.ID), uint64(at)}
 	if i := slices.IndexFunc(j.leases, func(l jobLease) bool { return l.Collection == lease.Collection && l.At <= lease.At }); i >= 0 {

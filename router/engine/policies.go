@@ -121,7 +121,10 @@ func (s *Session) alterPolicies(ctx context.Context, req *api.AlterRequest, also
 	if v.Level < placement.Level4 {
 		return nil, api.Refuse(api.CodeUnsupported, "%s: a %s policy needs cluster level 4 (upgrade all nodes, then run idb cluster finalize)", name, change.Kind)
 	}
-	change = withStoredCollation(v, name, change)
+	change = forLevel(v.Level, withStoredCollation(v, name, change))
+	for i := range also {
+		also[i] = forLevel(v.Level, also[i])
+	}
 	for _, p := range append([]api.PolicyChange{change}, also...) {
 		if e := s.CheckPolicy(ctx, v, name, p); e != nil {
 			return nil, e

@@ -47,7 +47,11 @@ func (r *Engine) changeName(ctx context.Context, req *api.AlterRequest) (*api.De
 	default:
 		c.Purge = &placement.Purge{Request: id, Name: req.Name, Number: number}
 	}
-	return r.ProposeNames(ctx, req.Name, id, c)
+	d, e := r.ProposeNames(ctx, req.Name, id, c)
+	if e != nil && e.Code == api.CodeCollectionNotFound && req.Action == api.AlterUndrop {
+		e.Message += "; a key vault is never retained"
+	}
+	return d, e
 }
 
 // IsSystem reports whether a collection belongs to the nodes. It is not retained after a drop.

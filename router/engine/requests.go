@@ -167,7 +167,7 @@ func (s *Session) Lock(ctx context.Context, req *api.LockRequest) (*api.LockRepl
 
 // Evaluate applies writes to a given document and stores nothing.
 func (s *Session) Evaluate(ctx context.Context, req *api.EvaluateRequest) (*api.EvaluateReply, *api.Error) {
-	return run(ctx, s, api.KindEvaluate, req, s.e.Commits.Evaluate)
+	return run(ctx, s, api.KindEvaluate, req, s.evaluate)
 }
 
 // Watch reads the next events of a feed.

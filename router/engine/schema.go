@@ -8,6 +8,8 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/jsonschema"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -19,9 +21,12 @@ import (
 )
 
 // checkSchema validates a policy of the kind api.PolicySchema.
-func checkSchema(_ context.Context, _ *Session, _ *placement.View, collection string, body doc.Raw) *api.Error {
+func checkSchema(_ context.Context, _ *Session, v *placement.View, collection string, body doc.Raw) *api.Error {
 	if len(body) == 0 {
 		return nil
+	}
+	if schema, _ := doc.Field(body, validator.FieldJSONSchema); query.IsDraft7(schema) && v.Level < placement.Level5 {
+		return api.Refuse(api.CodeBadPolicy, "%s: a draft-07 schema needs cluster level 5 (idb cluster finalize)", collection)
 	}
 	_, err := validator.Parse(body)
 	if err == nil {
@@ -30,6 +35,14 @@ func checkSchema(_ context.Context, _ *Session, _ *placement.View, collection st
 	e := api.Refuse(api.CodeBadPolicy, "%s: the schema is invalid: %v", collection, err)
 	e.Mongo = exec.MongoCode(err)
 	return e
+}
+
+// forLevel returns a policy as all nodes of a cluster can read it. Below level 5, a dotted name is no path.
+func forLevel(level placement.Level, change api.PolicyChange) api.PolicyChange {
+	if change.Kind == api.PolicySchema && level < placement.Level5 {
+		change.Body = jsonschema.WithoutPaths(change.Body)
+	}
+	return change
 }
 
 // parseValidator compiles the schema of a collection, which compares strings by its default collation.

@@ -191,7 +191,7 @@ func (b *batch) apply(ctx context.Context, tx *session.Tx, st *Statement, p pars
 	if st.Insert != nil {
 		return b.insert(ctx, tx, st.Collection, []Insertion{*st.Insert}, how == exact || b.Tx != nil)
 	}
-	if id := st.byID(); id != "" && how != exact {
+	if id := st.byID(); id != "" && how != exact && !st.returnsDerived(b.s) {
 		return b.applyByID(ctx, tx, st, p, id, how)
 	}
 	return st.result(tx.WriteWhere(ctx, b.filterWrite(st)))
@@ -254,6 +254,15 @@ func unlessMissing(err error) error { return pipeline.IgnoreMissing(err, false) 
 // It is called after a read, which has refreshed an outdated catalog unless another node has served it.
 func (st *Statement) collationOutdated(s *Session) bool {
 	return st.inherits && !bytes.Equal(st.Collation, s.DefaultCollation(st.Collection))
+}
+
+// returnsDerived reports whether the statement returns a document with fields that a hook computes.
+func (st *Statement) returnsDerived(s *Session) bool {
+	if st.Return != session.ReturnNew {
+		return false
+	}
+	info := (&backend{s: s}).CachedCollection(st.Collection)
+	return info != nil && info.Derives
 }
 
 // applyByID reads a document with a get and evaluates the update on this node.

@@ -34,6 +34,9 @@ type JobKind struct {
 	// Abort, unless it is nil, undoes the work of a failed or canceled job, which then cannot be resumed.
 	// It is repeated until it succeeds.
 	Abort func(ctx context.Context, j *Job) error
+	// Snapshot makes SubmittedAt a consistent snapshot: it has every write that was acknowledged before the
+	// submission, and none that begins after the response.
+	Snapshot bool
 }
 
 // maxJobWait bounds how long one request waits for a job.
@@ -172,6 +175,13 @@ func (r *Engine) submitJob(ctx context.Context, caller *auth.Principal, sub *api
 		}
 		return nil, pipeline.APIError(ctx, "job "+job.ID, err)
 	}
+	if kind.Snapshot {
+		at, e := r.SnapshotNow(ctx)
+		if e != nil {
+			return nil, e
+		}
+		job.SubmittedAt = uint64(at)
+	}
 	job.Description = audit.Clean(job.Description, 500)
 	submit := router.FixedCommand(placement.Command{SubmitJob: &placement.SubmitJob{Job: job, Resume: sub.Resume}})
 	if _, e := r.ProposeCatalog(r.Auth.WithActor(ctx, caller, api.KindAlter), router.Subject{Collection: job.Collection}, job.Run, submit); e != nil {
@@ -258,7 +268,8 @@ func jobInfo(scope auth.Scope, j *placement.Job) *api.JobInfo {
 	for _, name := range slices.Sorted(maps.Keys(c.Values)) {
 		info.Values = append(info.Values, api.JobValue{Name: name, Value: c.Values[name]})
 	}
-	if !ownsJob(scope, info) && !scope.Has(api.RightRead, j.Collection) {
+	unreadable := func(d api.SkippedDocument) bool { return d.ID != "" && !scope.Has(api.RightRead, d.Collection) }
+	if !ownsJob(scope, info) && (!scope.Has(api.RightRead, j.Collection) || slices.ContainsFunc(c.Skipped, unreadable)) {
 		if info.Skipped = nil; j.State == api.JobFailed {
 			info.Error = "the job failed; the details require the read permission on " + cmp.Or(j.Collection, "the cluster")
 		}

@@ -226,8 +226,7 @@ func (b *backend) CachedCollection(name string) *api.CollectionInfo {
 	if !ok {
 		return nil
 	}
-	info := c.Info()
-	return &info
+	return new(c.InfoForWriters())
 }
 
 func (b *backend) Collection(ctx context.Context, name string) (api.CollectionInfo, error) {

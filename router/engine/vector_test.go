@@ -218,8 +218,21 @@ func TestVectorIndexRejects(t *testing.T) {
 			t.Errorf("the error is %v, want %q", err, want)
 		}
 	}
-	if _, e := sessionAt(m.FakeCluster, "n1").Alter(t.Context(), &api.AlterRequest{Name: "c", Action: api.AlterReplaceIndex, Index: api.IndexInfo{Spec: vectorIndex(t, 3, "cosine")}}); e != nil {
-		t.Fatal(e)
+	alter := func(action api.AlterAction) *api.Error {
+		req := &api.AlterRequest{Name: "c", Action: action, Index: api.IndexInfo{Spec: vectorIndex(t, 3, "cosine")}}
+		_, e := sessionAt(m.FakeCluster, "n1").Alter(t.Context(), req)
+		return e
+	}
+	if e := alter(api.AlterReplaceIndex); e == nil || !strings.Contains(e.Message, "has 2 dimensions, not 3") {
+		t.Fatalf("a replacement that the documents do not fit: %v", e)
+	}
+	if _, _, err := m.Find(t.Context(), "n1", m.search(q, 3, 3)); err != nil {
+		t.Errorf("after the rejected replacement: %v", err)
+	}
+	for _, action := range []api.AlterAction{api.AlterDropIndex, api.AlterCreateIndex} {
+		if e := alter(action); e != nil {
+			t.Fatal(e)
+		}
 	}
 	for _, want := range []string{"still being built", "has 2 dimensions, not 3"} {
 		if _, _, err := m.Find(t.Context(), "n1", m.search(q, 3, 3)); err == nil || !strings.Contains(err.Error(), want) {

@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/client/audit"
-	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
@@ -23,8 +21,10 @@ const (
 	// VisitDocs and VisitBytes bound a batch. Foreground writes of its documents wait while it commits.
 	VisitDocs  = 256
 	VisitBytes = 1 << 20
+	// GetDocs is how many documents of unknown size a job reads at once.
+	GetDocs = 32
 	// busyVisitDocs bounds a batch while the node serves clients.
-	busyVisitDocs = 32
+	busyVisitDocs = 64
 	// visitSaveEvery is how often batches that write nothing store the checkpoint.
 	visitSaveEvery = time.Second
 )
@@ -37,6 +37,10 @@ type Visit struct {
 	Collection string
 	Filter     []byte // empty: all documents
 	Foreign    bool   // as in api.FindRequest
+	// IDs, unless it is nil, are the only documents to visit. See Job.Matches.
+	IDs []string
+	// Dropped allows a collection that is dropped and retained. It needs At, and Batch must not write to it.
+	Dropped bool
 	// At reads the documents as of a timestamp, under a history lease. Zero reads the current versions,
 	// and the commit validates them.
 	At hlc.Timestamp
@@ -52,77 +56,6 @@ type Visit struct {
 	Source func(ctx context.Context, after []byte, limit int) (docs []api.Document, next []byte, err error)
 }
 
-// Batch is one transaction of a job. Its writes and counters take effect together, exactly once.
-type Batch struct {
-	Tx   *session.Tx
-	Docs []api.Document
-
-	collection string
-	next       checkpoint
-}
-
-// Add adds to a counter of the job's result. The sum must be below 2^63.
-func (b *Batch) Add(name string, n uint64) {
-	if b.next.Values == nil {
-		b.next.Values = map[string]uint64{}
-	}
-	b.next.Values[name] += n
-}
-
-// Skip counts a document as "skipped", and lists it in the job's result if it is among the first.
-func (b *Batch) Skip(id, reason string) {
-	if b.Add("skipped", 1); len(b.next.Skipped) < api.MaxSkipped {
-		b.next.Skipped = append(b.next.Skipped, api.SkippedDocument{Collection: b.collection, ID: doc.FormatID(id), Reason: audit.Clean(reason, 300)})
-	}
-}
-
-// Note lists a remark on a collection in the job's result, once.
-func (b *Batch) Note(collection, reason string) {
-	note := api.SkippedDocument{Collection: collection, Reason: reason}
-	if !slices.Contains(b.next.Skipped, note) && len(b.next.Skipped) < api.MaxSkipped {
-		b.next.Skipped = append(b.next.Skipped, note)
-	}
-}
-
-// ForgetSkipped forgets the skipped documents, and keeps their number in another counter.
-func (b *Batch) ForgetSkipped(counter string) {
-	b.next.Values[counter] = b.next.Values["skipped"]
-	delete(b.next.Values, "skipped")
-	b.next.Skipped = nil
-}
-
-// Expect adds to the number of documents that the job is going to visit.
-func (b *Batch) Expect(documents uint64) { b.next.Total += documents }
-
-// finished counts a call of Step or Visit, and reports whether an earlier attempt has finished it.
-func (j *Job) finished() bool {
-	j.calls++
-	return j.calls <= j.progress.Steps
-}
-
-func (j *Job) begin(collection string, from hlc.Timestamp) *Batch {
-	return &Batch{Tx: j.Session.Begin(session.Options{From: from, Label: api.JobLabel(j.ID)}), collection: collection, next: j.progress.clone()}
-}
-
-// Step runs a batch without documents, unless an earlier attempt has committed it. What do changes outside
-// of b.Tx may be repeated.
-func (j *Job) Step(ctx context.Context, do func(context.Context, *Batch) error) error {
-	if j.finished() {
-		return nil
-	}
-	now, err := j.latest(ctx)
-	if err != nil {
-		return err
-	}
-	b := j.begin(j.Entry.Collection, now)
-	defer b.Tx.Rollback(ctx)
-	if err := do(ctx, b); err != nil {
-		return err
-	}
-	b.next.Steps++
-	return j.commit(ctx, b.Tx, b.next)
-}
-
 // visitor is the state of a Visit in one attempt.
 type visitor struct {
 	Visit
@@ -133,6 +66,24 @@ type visitor struct {
 	lock      bool
 	rejection *api.Error
 	first     api.Document // of the last batch
+
+	catalog    uint64                // the catalog's version before the current batch
+	collection *placement.Collection // as of that batch
+	listed     []scanPosition        // of IDs, in the order of a scan
+}
+
+// scanPosition orders documents as a visit does.
+type scanPosition struct {
+	partition placement.PartitionID
+	id        string
+}
+
+func (p scanPosition) compare(q scanPosition) int {
+	return cmp.Or(cmp.Compare(p.partition, q.partition), cmp.Compare(p.id, q.id))
+}
+
+func (x *visitor) positionOf(id string) scanPosition {
+	return scanPosition{router.PartitionOf(x.j.e.Opts.Placement.View(), x.collection, id), id}
 }
 
 // Visit passes the documents of a collection to v.Batch, from where earlier attempts have stopped. It
@@ -160,6 +111,10 @@ func (j *Job) Visit(ctx context.Context, v Visit) error {
 		switch {
 		case err == nil:
 			x.size, x.lock, x.rejection, backoff = min(2*x.size, VisitDocs), false, nil, router.Backoff{}
+		case e != nil && e.Code == api.CodeCollectionNotFound && x.wasRenamed(ctx):
+			if !backoff.Wait(ctx, retryTime) {
+				return err
+			}
 		case read == 0 || !conflict && !failedQuery && (e == nil || !router.RejectsDocument(e.Code)):
 			return err
 		case read > 1:
@@ -178,16 +133,26 @@ func (j *Job) Visit(ctx context.Context, v Visit) error {
 	return nil
 }
 
+// wasRenamed reports whether a collection of the job may have changed its name during the last batch.
+func (x *visitor) wasRenamed(ctx context.Context) bool {
+	v, e := x.j.e.CurrentView(ctx, x.Collection)
+	return e == nil && v.Catalog != x.catalog
+}
+
 // ParseJobFilter validates the filter of background work on a collection, as router.ParseFilter does. It returns
 // nil for an empty one.
 func ParseJobFilter(v *placement.View, collection string, raw []byte, o query.Options) (*query.Filter, error) {
+	c, _ := v.Collection(collection)
+	return parseJobFilter(c, raw, o)
+}
+
+func parseJobFilter(c *placement.Collection, raw []byte, o query.Options) (*query.Filter, error) {
 	if len(raw) == 0 {
 		return nil, nil
 	}
 	if err := CheckValue(raw, api.MaxJobArgsBytes); err != nil {
 		return nil, api.Refuse(api.CodeBadQuery, "the filter is invalid: %v", err)
 	}
-	c, _ := v.Collection(collection)
 	filter, err := router.ParseFilter(c, raw, o)
 	if err != nil {
 		return nil, err
@@ -199,14 +164,24 @@ func ParseJobFilter(v *placement.View, collection string, raw []byte, o query.Op
 }
 
 // ParseFilter is ParseJobFilter at the time of the job's submission.
-func (j *Job) ParseFilter(collection string, raw []byte, foreign bool) (*query.Filter, error) {
+func (j *Job) ParseFilter(ctx context.Context, name string, raw []byte, foreign bool) (*query.Filter, error) {
+	c, err := j.Collection(ctx, name)
+	if err != nil {
+		return nil, err
+	}
 	options := query.Options{Now: hlc.Timestamp(j.Entry.SubmittedAt).Time(), Foreign: foreign}
-	return ParseJobFilter(j.e.Opts.Placement.View(), collection, raw, options)
+	return parseJobFilter(c, raw, options)
 }
 
 func (x *visitor) start(ctx context.Context) (err error) {
 	j := x.j
-	if x.filter, err = j.ParseFilter(x.Collection, x.Filter, x.Foreign); err != nil {
+	if j.progress.Number != 0 && !j.Bound(x.Collection) { // a checkpoint of 0.3.0
+		j.numbers[x.Collection] = j.progress.Number
+	}
+	if err := x.follow(ctx); err != nil {
+		return err
+	}
+	if x.filter, err = j.ParseFilter(ctx, x.Collection, x.Filter, x.Foreign); err != nil {
 		return err
 	}
 	if x.At != 0 {
@@ -214,41 +189,47 @@ func (x *visitor) start(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	for _, id := range x.IDs {
+		x.listed = append(x.listed, x.positionOf(id))
+	}
+	slices.SortFunc(x.listed, scanPosition.compare)
 	if j.progress.Number != 0 {
 		return nil
 	}
-	v, e := j.e.CurrentView(ctx, x.Collection)
-	if e != nil {
-		return e
+	count := uint64(len(x.IDs))
+	if x.IDs == nil {
+		if count, err = j.Count(ctx, x.Collection); err != nil {
+			return err
+		}
 	}
-	c, e := CollectionSince(v, x.Collection, 0)
-	if e != nil {
-		return e
-	}
-	count, err := j.Count(ctx, x.Collection)
 	next := j.progress
-	next.Number, next.Total = uint32(c.ID), max(next.Total, next.Done+count)
-	if err == nil {
-		j.advance(next)
-	}
-	return err
+	next.Number, next.Total = uint32(x.collection.ID), max(next.Total, next.Done+count)
+	j.advance(next)
+	return nil
 }
 
-// Count returns the number of documents in a collection.
-func (j *Job) Count(ctx context.Context, collection string) (uint64, error) {
-	reply, err := RetryRead(ctx, func() (*api.CountReply, *api.Error) {
-		return j.Session.Count(ctx, &api.CountRequest{Collection: collection})
-	})
-	return reply.Count, err
+// follow finds the collection for the next batch.
+func (x *visitor) follow(ctx context.Context) (err error) {
+	x.catalog = x.j.e.Opts.Placement.View().Catalog
+	if x.Dropped {
+		x.collection, err = x.j.Collection(ctx, x.Collection)
+	} else {
+		x.collection, err = x.j.Follow(ctx, x.Collection)
+	}
+	return err
 }
 
 // batch processes the next documents, and returns how many it has read.
 func (x *visitor) batch(ctx context.Context) (read int, err error) {
 	j := x.j
+	if err := x.follow(ctx); err != nil {
+		return 0, err
+	}
 	now, err := j.latest(ctx)
 	if err != nil {
 		return 0, err
 	}
+	now = max(now, hlc.Timestamp(x.collection.NamedAt))
 	docs, next, err := x.read(ctx, now)
 	if err != nil {
 		return 0, err
@@ -263,8 +244,8 @@ func (x *visitor) batch(ctx context.Context) (read int, err error) {
 	if lock {
 		now = 0 // a lock returns the newest version
 	}
-	b := j.begin(x.Collection, now)
-	defer b.Tx.Rollback(ctx)
+	b := j.newBatch(x.collection.Name, session.Pin{Name: x.collection.Name, Number: uint32(x.collection.ID)}, now)
+	defer b.rollback(ctx)
 	if b.next.Done, b.next.After = b.next.Done+uint64(read), next; next == nil {
 		b.next.Steps, b.next.Number = b.next.Steps+1, 0
 	}
@@ -288,28 +269,28 @@ func (x *visitor) batch(ctx context.Context) (read int, err error) {
 
 // read returns the documents after the checkpoint, as Visit.Source does.
 func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Document, next []byte, err error) {
-	j, at := x.j, x.At
-	at = cmp.Or(at, now)
-	if err := j.Session.Require(api.RightRead, x.Collection); err != nil {
+	j, at := x.j, cmp.Or(x.At, now)
+	if err := j.Session.Require(api.RightRead, x.collection.Name); err != nil {
 		return nil, nil, err
 	}
-	replaced := api.Refuse(api.CodeCollectionNotFound, "collection %s was dropped, renamed or replaced during the job", x.Collection)
-	if _, c, e := j.e.LookupCollection(ctx, x.Collection); e != nil && e.Code != api.CodeCollectionNotFound {
-		return nil, nil, e
-	} else if e != nil || uint32(c.ID) != j.progress.Number {
-		return nil, nil, replaced
-	}
-	if x.Source != nil {
+	switch {
+	case x.Source != nil:
 		return x.Source(ctx, j.progress.After, x.size)
+	case x.IDs != nil:
+		return x.readListed(ctx, at)
+	}
+	name, err := j.NameAt(ctx, x.Collection, at)
+	if err != nil {
+		return nil, nil, err
 	}
 	cursor := exec.PartitionCursor(j.progress.Number, string(j.progress.After), at, j.e.Opts.Clock.Now())
 	req := api.ScanRequest{
-		Collection: x.Collection, Cursor: cursor, AtTime: uint64(at), Limit: uint32(x.size), MaxBytes: VisitBytes,
+		Collection: name, Cursor: cursor, AtTime: uint64(at), Limit: uint32(x.size), MaxBytes: VisitBytes, Dropped: x.collection.Dropping(),
 	}
 	last, err := RetryRead(ctx, func() (*api.ScanPage, *api.Error) { return j.Session.ScanPage(ctx, req) })
 	switch code := router.CodeOf(err); {
 	case code == api.CodeBadCursor:
-		err = replaced
+		err = errDroppedInJob(x.Collection)
 	case code == api.CodeHistoryExpired && x.At != 0:
 		err = historyGone(x.Collection, at)
 	case code == api.CodeHistoryExpired:
@@ -321,9 +302,43 @@ func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Docum
 	return last.Docs, next, err
 }
 
+// readListed is read for Visit.IDs.
+func (x *visitor) readListed(ctx context.Context, at hlc.Timestamp) (docs []api.Document, next []byte, err error) {
+	rest := x.listed
+	if after := x.j.progress.After; len(after) > 0 {
+		i, found := slices.BinarySearchFunc(rest, x.positionOf(string(after)), scanPosition.compare)
+		if found {
+			i++
+		}
+		rest = rest[i:]
+	}
+	for size := 0; len(rest) > 0 && len(docs) < x.size && size < VisitBytes; {
+		ids := make([]string, min(len(rest), x.size-len(docs), GetDocs))
+		for i := range ids {
+			ids[i] = rest[i].id
+		}
+		found, err := x.j.GetAt(ctx, x.Collection, ids, at)
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, d := range found {
+			if d != nil {
+				docs = append(docs, *d)
+				size += len(d.Body)
+			}
+		}
+		rest = rest[len(ids):]
+		next = []byte(ids[len(ids)-1])
+	}
+	if len(rest) == 0 {
+		next = nil
+	}
+	return docs, next, nil
+}
+
 // lockDocument locks a document that foreground writes keep changing, and returns what to visit.
 func (x *visitor) lockDocument(ctx context.Context, tx *session.Tx, docs []api.Document) ([]api.Document, error) {
-	d, err := tx.GetForUpdate(ctx, x.Collection, docs[0].ID)
+	d, err := tx.GetForUpdate(ctx, x.collection.Name, docs[0].ID)
 	switch {
 	case err != nil || x.At != 0:
 		return docs, err
@@ -336,9 +351,9 @@ func (x *visitor) lockDocument(ctx context.Context, tx *session.Tx, docs []api.D
 // process passes the matching documents to the job.
 func (x *visitor) process(ctx context.Context, b *Batch, docs []api.Document, validate bool) error {
 	for i := range docs {
-		matches, err := MatchDocument(ctx, x.filter, x.Collection, &docs[i])
+		matches, err := MatchDocument(ctx, x.filter, b.Collection, &docs[i])
 		if matches && validate {
-			err = b.Tx.Depend(x.Collection, &docs[i])
+			err = b.Tx.Depend(b.Collection, &docs[i])
 		}
 		if err != nil {
 			return err
@@ -366,18 +381,4 @@ func MatchDocument(ctx context.Context, filter *query.Filter, collection string,
 		err = api.Refuse(api.CodeQueryFailed, "%s: the filter: %v", router.Subject{Collection: collection, ID: d.ID}, err)
 	}
 	return matches, err
-}
-
-// CollectionSince returns a collection that has had its name since a timestamp; 0 means now.
-func CollectionSince(v *placement.View, name string, at uint64) (*placement.Collection, *api.Error) {
-	c, ok := v.Collection(name)
-	switch {
-	case !ok:
-		return nil, placement.NotFound(v, name)
-	case at != 0 && at < c.CreatedAt:
-		return nil, api.Refuse(api.CodeHistoryExpired, "%s: its history begins with its creation at %s, after %s (choose a later time)", name, TimeText(hlc.Timestamp(c.CreatedAt)), TimeText(hlc.Timestamp(at)))
-	case at != 0 && v.Rebound(name, at):
-		return nil, api.Refuse(api.CodeHistoryExpired, "%s: the collection got this name by a rename, a swap or an undrop after %s (choose a later time)", name, TimeText(hlc.Timestamp(at)))
-	}
-	return c, nil
 }

@@ -28,7 +28,7 @@ const (
 // descriptorFields has every field of a descriptor. A new one needs an entry, and if it is copied, code in Plan.
 var descriptorFields = map[string]int{
 	"Collection.ID": identity, "Collection.Name": copied, "Collection.CreatedAt": identity, "Collection.Dropping": identity,
-	"Collection.HashName": identity, "Collection.Unique": derived, "Collection.Audited": copied,
+	"Collection.HashName": identity, "Collection.Unique": derived, "Collection.Derives": derived, "Collection.Audited": copied,
 
 	"Collection.Options.Separator": copied, "Collection.Options.Unique": copied, "Collection.Options.Order": copied,
 	"Collection.Options.RetentionSeconds": copied, "Collection.Options.RetentionVersions": copied,

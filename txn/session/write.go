@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 )
 
 // Inspector is a Backend that sees each write before it is buffered, and may set its flags or reject it.
@@ -140,19 +141,40 @@ func (tx *Tx) visibleLocked(ctx context.Context, c *collection, id string) (*api
 	return base, nil
 }
 
+// derives reports whether a document's writes get computed fields. The stored version, which may be nil, shows an
+// expansion that is newer than the cache.
+func (tx *Tx) derives(c *collection, stored *api.Document) bool {
+	if info := tx.backend.CachedCollection(c.name); info != nil && info.Derives {
+		return true
+	}
+	if stored == nil {
+		return false
+	}
+	_, marked := doc.Field(stored.Body, api.ExpansionMarker)
+	return marked
+}
+
 // valueLocked applies a document's buffered writes to its stored version. The backend evaluates operators.
 func (tx *Tx) valueLocked(ctx context.Context, c *collection, p *pendingDoc, base *api.Document) (*api.Document, error) {
 	if p.evaluated {
 		return p.value, nil
 	}
+	last := &p.items[len(p.items)-1]
+	derives := tx.derives(c, base)
+	if derives && last.Op != api.OpDelete && p.items[0].Op != api.OpInsert && !c.reads.has(p.id) { // derived fields depend on the stored ones
+		if err := tx.readLocked(ctx, c, []string{p.id}); err != nil {
+			return nil, err
+		}
+		base, _ = c.reads.get(p.id)
+	}
 	d := &api.Document{ID: p.id, Version: 1, CreatedAt: uint64(tx.readAt), UpdatedAt: uint64(tx.readAt)}
 	if base != nil {
 		d.CreatedAt, d.Version = base.CreatedAt, base.Version+1
 	}
-	switch last := &p.items[len(p.items)-1]; last.Op {
-	case api.OpPut, api.OpInsert:
+	switch {
+	case !derives && (last.Op == api.OpPut || last.Op == api.OpInsert):
 		d.Body = last.Body
-	case api.OpDelete:
+	case last.Op == api.OpDelete:
 		d = nil
 	default:
 		req := api.EvaluateRequest{Collection: c.name, Document: api.Document{ID: p.id}, Items: p.items}
@@ -163,7 +185,7 @@ func (tx *Tx) valueLocked(ctx context.Context, c *collection, p *pendingDoc, bas
 		}
 		if base != nil {
 			req.Document.Version = base.Version
-			if op := req.Items[0].Op; op == api.OpUpdate || op == api.OpUpsert {
+			if op := req.Items[0].Op; derives || op == api.OpUpdate || op == api.OpUpsert {
 				req.Document.Body = base.Body
 			}
 		}

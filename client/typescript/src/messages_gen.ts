@@ -140,7 +140,7 @@ export interface CallReply { result: Uint8Array | null; time: bigint }
 export interface CallRequest { name: string; input: Uint8Array | null; requestId: RequestID; collection: string; id: string | Uint8Array }
 export interface ChangeIndexRequest { collection: string; name: string; change: number; requestId: RequestID; after: bigint }
 export interface Claims { groups: Array<string>; until: bigint; values: Uint8Array }
-export interface CollectionInfo { id: number; name: string; options: CollectionOptions; createdAt: bigint; dropping: boolean; unique: boolean; audited: number; hashName: string }
+export interface CollectionInfo { id: number; name: string; options: CollectionOptions; createdAt: bigint; dropping: boolean; unique: boolean; audited: number; hashName: string; derives: boolean }
 export interface CollectionOptions { separator: string; retentionSeconds: bigint; retentionVersions: number; unique: Array<Unique>; order: number; cappedBytes: bigint; cappedDocuments: bigint }
 export interface CollectionRequest { name: string }
 export interface CommitReply { time: bigint; duplicate: boolean; now: bigint; cost: Cost }
@@ -150,7 +150,7 @@ export interface Cost { groups: number; keys: bigint; docs: bigint; bytes: bigin
 export interface CreateCollectionRequest { name: string; options: CollectionOptions; requestId: RequestID; implicit: boolean }
 export interface CreateIndexRequest { collection: string; spec: IndexSpec; requestId: RequestID }
 export interface DescribeReply { descriptors: Array<Descriptor> }
-export interface DescribeRequest { name: string; indexes: boolean; policies: boolean; policyHistory: boolean; atTime: bigint; dropped: boolean }
+export interface DescribeRequest { name: string; indexes: boolean; policies: boolean; policyHistory: boolean; atTime: bigint; dropped: boolean; namedAt: bigint }
 export interface Descriptor { collection: CollectionInfo; version: bigint; indexes: Array<IndexInfo>; view: View | null; redacted: boolean; policies: Array<Policy>; policyHistory: Array<Policy>; droppedAt: bigint; retainedUntil: bigint }
 export interface Document { id: string | Uint8Array; version: bigint; createdAt: bigint; updatedAt: bigint; deleted: boolean; body: Uint8Array | null; meta: Uint8Array }
 export interface DropCollectionRequest { name: string; requestId: RequestID }
@@ -235,7 +235,7 @@ export const layouts: Record<string, Field[]> = {
   CallRequest: [{ name: "name", type: "string" }, { name: "input", type: "document" }, { name: "requestId", type: "RequestID" }, { name: "collection", type: "string", optional: true }, { name: "id", type: "id", optional: true }],
   ChangeIndexRequest: [{ name: "collection", type: "string" }, { name: "name", type: "string" }, { name: "change", type: "uint8" }, { name: "requestId", type: "RequestID" }, { name: "after", type: "uint64" }],
   Claims: [{ name: "groups", type: "string", list: true }, { name: "until", type: "uint64" }, { name: "values", type: "bytes", optional: true }],
-  CollectionInfo: [{ name: "id", type: "uint32" }, { name: "name", type: "string" }, { name: "options", type: "CollectionOptions" }, { name: "createdAt", type: "uint64" }, { name: "dropping", type: "bool" }, { name: "unique", type: "bool" }, { name: "audited", type: "uint32" }, { name: "hashName", type: "string", optional: true }],
+  CollectionInfo: [{ name: "id", type: "uint32" }, { name: "name", type: "string" }, { name: "options", type: "CollectionOptions" }, { name: "createdAt", type: "uint64" }, { name: "dropping", type: "bool" }, { name: "unique", type: "bool" }, { name: "audited", type: "uint32" }, { name: "hashName", type: "string", optional: true }, { name: "derives", type: "bool", optional: true }],
   CollectionOptions: [{ name: "separator", type: "string" }, { name: "retentionSeconds", type: "uint64" }, { name: "retentionVersions", type: "uint32" }, { name: "unique", type: "Unique", list: true }, { name: "order", type: "uint8", optional: true }, { name: "cappedBytes", type: "uint64", optional: true }, { name: "cappedDocuments", type: "uint64", optional: true }],
   CollectionRequest: [{ name: "name", type: "string" }],
   CommitReply: [{ name: "time", type: "uint64" }, { name: "duplicate", type: "bool" }, { name: "now", type: "uint64" }, { name: "cost", type: "Cost" }],
@@ -245,7 +245,7 @@ export const layouts: Record<string, Field[]> = {
   CreateCollectionRequest: [{ name: "name", type: "string" }, { name: "options", type: "CollectionOptions" }, { name: "requestId", type: "RequestID" }, { name: "implicit", type: "bool" }],
   CreateIndexRequest: [{ name: "collection", type: "string" }, { name: "spec", type: "IndexSpec" }, { name: "requestId", type: "RequestID" }],
   DescribeReply: [{ name: "descriptors", type: "Descriptor", list: true }],
-  DescribeRequest: [{ name: "name", type: "string" }, { name: "indexes", type: "bool" }, { name: "policies", type: "bool", optional: true }, { name: "policyHistory", type: "bool", optional: true }, { name: "atTime", type: "uint64", optional: true }, { name: "dropped", type: "bool", optional: true }],
+  DescribeRequest: [{ name: "name", type: "string" }, { name: "indexes", type: "bool" }, { name: "policies", type: "bool", optional: true }, { name: "policyHistory", type: "bool", optional: true }, { name: "atTime", type: "uint64", optional: true }, { name: "dropped", type: "bool", optional: true }, { name: "namedAt", type: "uint64", optional: true }],
   Descriptor: [{ name: "collection", type: "CollectionInfo" }, { name: "version", type: "uint64" }, { name: "indexes", type: "IndexInfo", list: true }, { name: "view", type: "View", nullable: true }, { name: "redacted", type: "bool" }, { name: "policies", type: "Policy", list: true, optional: true }, { name: "policyHistory", type: "Policy", list: true, optional: true }, { name: "droppedAt", type: "uint64", optional: true }, { name: "retainedUntil", type: "uint64", optional: true }],
   Document: [{ name: "id", type: "id" }, { name: "version", type: "uint64" }, { name: "createdAt", type: "uint64" }, { name: "updatedAt", type: "uint64" }, { name: "deleted", type: "bool" }, { name: "body", type: "document" }, { name: "meta", type: "bytes", optional: true }],
   DropCollectionRequest: [{ name: "name", type: "string" }, { name: "requestId", type: "RequestID" }],

@@ -83,14 +83,15 @@ func (a *app) timestampOf(c *cli.Context, db *client.DB, flag string) (client.Ti
 
 func (a *app) revertCommand() *cli.Command {
 	return &cli.Command{
-		Name: "revert", ArgsUsage: "COLLECTION",
+		Name: "revert", ArgsUsage: "COLLECTION [COLLECTION...]",
 		Usage: "undo the writes since a point in time",
 		Description: `Writes the earlier versions of changed and deleted documents again, and deletes the
 documents that were inserted since. It runs as a job, in batches, and needs the history
-of that time. Indexes and the schema keep their definitions.
+of that time. Indexes and the schema keep their definitions. Name collections that
+reference each other together.
 
-A document is skipped if it is written while the job runs, or if the schema or a unique
-index rejects its earlier version. The exit code is then 9.
+A document is skipped if it is written while the job runs, or if the schema, a reference
+or a unique index rejects its earlier version. The exit code is then 9.
 
 Examples:
   idb collection revert users --to 0s --dry-run
@@ -119,7 +120,7 @@ func (a *app) collectionRevert(c *cli.Context) (err error) {
 		if o.To, err = a.timestampOf(c, db, "to"); err != nil {
 			return job, err
 		}
-		if job, err = db.Collection(c.Args().First()).Revert(ctx, o); err == nil {
+		if job, err = db.Revert(ctx, c.Args().Slice(), o); err == nil {
 			a.say("%s: %s", job.Collection, job.Description)
 		}
 		return job, err

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,7 @@ import (
 	"github.com/impossibledb/idb/router/catalog"
 )
 
-// checkIndexes finds indexes that have no effect, and those that a rebuild corrects.
+// checkIndexes finds indexes that have no effect, those that a rebuild corrects, and schemas that check less than they seem to.
 func checkIndexes(ctx context.Context, db *client.DB, collections []client.CollectionInfo) (all []finding, err error) {
 	denied := 0
 	for _, c := range collections {
@@ -24,12 +25,20 @@ func checkIndexes(ctx context.Context, db *client.DB, collections []client.Colle
 			continue
 		}
 		built, err := db.Collection(c.Name).Indexes(ctx)
+		var schema *client.Schema
+		if err == nil {
+			schema, err = db.Collection(c.Name).Schema(ctx)
+		}
 		if exit.HasCode(err, api.CodeNotAllowed) {
 			denied++
-		} else if err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
+		} else if err != nil && !errors.Is(err, client.ErrCollectionNotFound) && !exit.HasCode(err, api.CodeUnsupported) {
 			return nil, err
 		}
 		all = append(all, judgeIndexes(c.Name, built)...)
+		for _, warning := range cmp.Or(schema, &client.Schema{}).Warnings() {
+			advice := "idb schema get " + display.ShellWord(c.Name) + ", then idb schema set"
+			all = append(all, finding{fmt.Sprintf("in the schema of %s, %s", c.Name, warning), advice})
+		}
 	}
 	if denied > 0 {
 		all = append(all, finding{fmt.Sprintf("the indexes of %d of the collections were not fully checked: permission denied", denied), "run idb doctor as a user with the read permission"})

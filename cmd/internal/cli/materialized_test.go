@@ -86,7 +86,7 @@ func TestMaterializedViews(t *testing.T) {
 	r.run("view drop rows")
 	r.equalsPipeline("totals", 3)
 
-	r.run(`put items bad {"kind":""}`)
+	r.run(`put items bad {"kind":["a"]}`)
 	r.says(r.exits(exit.Conflict, "view status totals --wait 30s"), "the source document bad")
 	r.says(r.run("view status"), "failed")
 	r.exits(exit.Conflict, "view rebuild totals")
@@ -98,7 +98,9 @@ func TestMaterializedViews(t *testing.T) {
 	r.says(r.run("index list totals"), "total_1")
 
 	r.run("collection rename items away")
-	r.says(r.run("view status totals"), "failed", "items")
+	r.says(r.run("view status totals --wait 30s"), "current", "away")
+	r.run("collection drop away --yes")
+	r.says(r.run("view status totals"), "failed", "away")
 	r.run(`put items new {"kind":"only","n":9}`)
 	r.equalsPipeline("totals", 1)
 	r.run(`view create totals items [{"$group":{"_id":"$kind","total":{"$sum":"$n"}}},{"$match":{"total":{"$lt":10}}}] --materialized --replace`)
@@ -113,7 +115,6 @@ func TestMaterializedViews(t *testing.T) {
 	r.equalsPipeline("balances", 1)
 
 	dir, fresh := t.TempDir(), newRestoreRig(t)
-	r.run("collection drop away --yes")
 	r.run("backup create %s", dir)
 	_, at, _ := strings.Cut(fresh.run("backup restore %s", dir), "restoring as of ")
 	fresh.run(`stream append log bob {"type":"t","data":{"amount":7}}`)

@@ -17,7 +17,6 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/migrate"
-	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
@@ -29,6 +28,9 @@ func (a *app) migrateCommand() *cli.Command {
 		return clientFlags(append(more, outputFlag("table"),
 			&cli.StringFlag{Name: "branch", Usage: "`NAME` of a branch to rehearse on", DefaultText: "none"},
 			&cli.StringFlag{Name: "records", Value: migrate.DefaultRecords, Usage: "`COLLECTION` that records the migrations of this application"})...)
+	}
+	noCheck := func() cli.Flag {
+		return &cli.BoolFlag{Name: "no-check", Usage: "do not try the steps first, and accept that indexes, policies or views lose a field"}
 	}
 	upFlags := func(more ...cli.Flag) []cli.Flag {
 		return flags(append(more, dir(), &cli.StringFlag{Name: "to", Usage: "`NUMBER` of the last migration to apply", DefaultText: "all"},
@@ -55,7 +57,8 @@ Examples:
 			Name:  "plan",
 			Usage: "show what the pending migrations would change",
 			Description: `Tries the pending steps on every document, and prints counts and sample changes. It
-changes nothing. The exit code is 5 if a step would fail on a document.
+changes nothing. The exit code is 5 if a step would fail on a document, or would remove
+a field that an index, a reference, the schema, the access policy or a view uses.
 
 Examples:
   idb migrate plan --samples 10`,
@@ -64,13 +67,13 @@ Examples:
 		}, {
 			Name:  "up",
 			Usage: "apply the pending migrations",
-			Description: `Validates all pending steps, and applies them in order. Several deployments may run
-it at once. After a failure or an interruption, run it again to continue. The exit
-code is 3 if a file is invalid, and 5 if one has changed, is missing or is out of order.
+			Description: `Checks all pending steps as plan does, and applies them in order. Several deployments
+may run it at once. After a failure or an interruption, run it again to continue. The
+exit code is 3 if a file is invalid, and 5 if one has changed, is missing or is out of order.
 
 Examples:
   idb migrate up`,
-			Flags:  upFlags(),
+			Flags:  upFlags(noCheck()),
 			Action: a.migrateUp,
 		}, {
 			Name:  "status",
@@ -90,7 +93,7 @@ uses the old fields.
 
 Examples:
   idb migrate finish`,
-			Flags:  flags(dir()),
+			Flags:  flags(dir(), noCheck()),
 			Action: a.migrateFinish,
 		}, {
 			Name:  "down",
@@ -111,7 +114,7 @@ Examples:
 
 Examples:
   idb migrate accept 3`,
-			Flags:  flags(dir(), &cli.BoolFlag{Name: "complete", Usage: "count the failed or interrupted step as complete"}),
+			Flags:  flags(dir(), &cli.BoolFlag{Name: "complete", Usage: "count the failed or interrupted step, or the undo, as complete"}),
 			Action: a.migrateAccept,
 		}},
 	}
@@ -135,6 +138,8 @@ steps:
   # - dropIndex: {collection: users, name: email_1}
   # - createCollection: {collection: users}
   # - renameCollection: {collection: users, to: customers}
+  # - addReference: {collection: orders, field: customer, to: customers, onDelete: cascade}
+  # - dropReference: {collection: orders, field: customer}
 `
 
 func (a *app) migrateNew(c *cli.Context) error {
@@ -205,7 +210,7 @@ func positiveNumber(text string) (uint64, error) {
 }
 
 func upOptions(c *cli.Context) (files []migrate.Migration, o migrate.UpOptions, err error) {
-	o.Finish = c.Bool("finish")
+	o.Finish, o.NoCheck = c.Bool("finish"), c.Bool("no-check")
 	if o.To, err = positiveNumber(c.String("to")); err == nil {
 		files, err = loadMigrations(c)
 	}
@@ -238,6 +243,9 @@ func (a *app) migrateFinish(c *cli.Context) error {
 		return err
 	}
 	return a.runSteps(c, "no expansion to finish", func(ctx context.Context, m *migrate.Migrator) ([]migrate.Event, error) {
+		if c.Bool("no-check") {
+			return m.FinishUnchecked(ctx, number)
+		}
 		return m.Finish(ctx, number)
 	})
 }
@@ -288,9 +296,7 @@ func (a *app) migratePlan(c *cli.Context) error {
 	return a.withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
 		line := a.startStatusLine()
 		plan, err := m.Plan(ctx, files, migrate.PlanOptions{UpOptions: o, Samples: int(c.Uint("samples")), Progress: func(collection string, examined uint64) {
-			line.set(func(int) string {
-				return collection + "   " + display.Thousands(int64(examined)) + " documents examined"
-			})
+			line.set(examinedText(collection, examined))
 		}})
 		if line.Close(); err != nil {
 			return err

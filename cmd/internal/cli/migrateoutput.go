@@ -42,6 +42,7 @@ func (a *app) runSteps(c *cli.Context, nothing string, do func(context.Context, 
 			since    time.Time
 			printing error
 		)
+		m.Checking = func(collection string, examined uint64) { line.set(examinedText(collection, examined)) }
 		m.Observe = func(e migrate.Event) {
 			label := fmt.Sprintf("%s, step %d", e.Migration, e.Step)
 			switch {
@@ -80,6 +81,13 @@ func (a *app) runSteps(c *cli.Context, nothing string, do func(context.Context, 
 		}
 		return printing
 	})
+}
+
+// examinedText is the status line of a plan.
+func examinedText(collection string, examined uint64) func(int) string {
+	return func(int) string {
+		return collection + "   " + display.Thousands(int64(examined)) + " documents examined"
+	}
 }
 
 func (a *app) printStep(c *cli.Context, label string, e *migrate.Event) (err error) {
@@ -129,6 +137,8 @@ func (a *app) printPlan(c *cli.Context, plan []migrate.PlannedStep) (err error) 
 		}
 		switch {
 		case !s.Counted:
+		case s.Kind == migrate.CreateIndex || s.Kind == migrate.AddReference:
+			count(s.Failed, "would fail")
 		case s.Kind == migrate.SetSchema:
 			fmt.Fprintf(&b, ": %s checked, %s invalid", display.Thousands(int64(s.Matched)), display.Thousands(int64(s.Failed)))
 		default:
@@ -137,6 +147,9 @@ func (a *app) printPlan(c *cli.Context, plan []migrate.PlannedStep) (err error) 
 			count(s.Lossy, "would not be restored exactly by the reverse")
 		}
 		b.WriteString("\n")
+		for _, d := range s.Dependents {
+			fmt.Fprintf(&b, "  ! the %s\n", display.Escape(d.What+" uses "+d.Field))
+		}
 		for _, d := range s.Samples {
 			if d.Error != "" {
 				fmt.Fprintf(&b, "  %q\n    ! %s\n", d.ID, d.Error)
@@ -150,8 +163,12 @@ func (a *app) printPlan(c *cli.Context, plan []migrate.PlannedStep) (err error) 
 	} else {
 		_, err = a.out.WriteString(cmp.Or(b.String(), "no pending migrations\n"))
 	}
-	if i := slices.IndexFunc(plan, func(s migrate.PlannedStep) bool { return s.Failed > 0 && s.Kind != migrate.SetSchema }); i >= 0 && err == nil {
-		return exit.With(exit.Conflict, fmt.Errorf("%s, step %d would fail (correct the documents or the step)", plan[i].Migration, plan[i].Step))
+	if i := slices.IndexFunc(plan, func(s migrate.PlannedStep) bool { return s.Problem() != nil }); i >= 0 && err == nil {
+		advice := "correct the documents or the step"
+		if plan[i].Failed == 0 {
+			advice = "drop or replace what uses the name, or accept that with --no-check"
+		}
+		return exit.With(exit.Conflict, fmt.Errorf("%s, step %d would fail (%s)", plan[i].Migration, plan[i].Step, advice))
 	}
 	return err
 }
@@ -167,6 +184,12 @@ func (a *app) printMigrations(c *cli.Context, all []migrate.Status) error {
 		for i, step := range s.Steps {
 			if step.State == migrate.StepApplying || step.State == migrate.StepFinishing || step.State == migrate.StepUndoing {
 				detail = fmt.Sprintf("%s step %d: %s", step.State, i+1, cmp.Or(step.Error, step.What))
+			}
+			if step.Remaining > 0 {
+				detail += fmt.Sprintf("; about %s documents remain", display.Thousands(int64(step.Remaining)))
+			}
+			if step.Kept > 0 && s.State == migrate.PartlyUndone {
+				detail = fmt.Sprintf("%s of the documents keep the change of step %d, such as %q", display.Thousands(int64(step.Kept)), i+1, s.Kept[0])
 			}
 		}
 		t.rows = append(t.rows, []string{s.Name, s.State, cmp.Or(s.Problem, "ok"), since, detail})

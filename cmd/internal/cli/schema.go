@@ -130,6 +130,9 @@ func (a *app) schemaSet(c *cli.Context) error {
 		}
 		if err == nil {
 			a.say("%s: the schema is at version %d", coll.Name(), s.Version)
+			for _, warning := range s.Warnings() {
+				a.say("warning: %s", warning)
+			}
 		}
 		return err
 	})

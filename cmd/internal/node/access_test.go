@@ -30,6 +30,8 @@ const (
 	anyUser = "any user"
 	// readAll is the read permission without an ID prefix or a policy.
 	readAll = "read all"
+	// readAnyID is the read permission without an ID prefix.
+	readAnyID = "read any ID"
 )
 
 // The collection "secret" has the document a, which all readers see, and b, which narrow roles do not.
@@ -250,6 +252,9 @@ func wanted(r matrixRole, right string) api.Code {
 	has := func(one string) bool {
 		if one == readAll {
 			return r.rights&api.RightRead != 0 && r.hidden == nil
+		}
+		if one == readAnyID {
+			return r.rights&api.RightRead != 0 && !slices.ContainsFunc(r.grants, func(g client.Grant) bool { return g.Prefix != "" })
 		}
 		all, err := api.ParseRights(one)
 		return err == nil && r.rights&all == all

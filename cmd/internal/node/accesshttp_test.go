@@ -71,6 +71,30 @@ var httpDecisions = map[string]httpDecision{
 	"createView":  {`PUT /v1/materialized-views/copy {"on":"secret","pipeline":[]}`, "manage", true},
 	"rebuildView": {"POST /v1/materialized-views/secret/rebuild {}", "manage", false},
 
+	"getSchema":      {"GET secret/schema", "read|manage", false},
+	"setSchema":      {`PUT secret/schema {"jsonSchema":{}}`, "manage", true},
+	"removeSchema":   {"DELETE secret/schema", "manage", false},
+	"listReferences": {"GET secret/references", "read|manage", false},
+	"addReference":   {`PUT secret/references/parent {"to":"secret"}`, "manage", true},
+	"dropReference":  {"DELETE secret/references/none", "read|manage", false}, // there is none to drop
+
+	"revert":       {`PUT /v1/reverts/undo {"collections":["secret"],"to":"1","dryRun":true}`, readAll, false},
+	"listBranches": {"GET /v1/branches", anyUser, false},
+	"createBranch": {`PUT /v1/branches/trial {"collections":["secret"]}`, "read,manage", true},
+	"dropBranch":   {"DELETE /v1/branches/none", anyUser, false}, // others' do not exist
+	"getJob":       {"GET /v1/jobs/none", anyUser, false},
+	"cancelJob":    {"POST /v1/jobs/none/cancel {}", anyUser, false},
+	"resumeJob":    {"POST /v1/jobs/none/resume {}", anyUser, false},
+
+	"getMigrationStatus": {`POST /v1/migrations/status {"records":"secret","files":[]}`, readAnyID, false},
+	"planMigrations":     {`POST /v1/migrations/plan {"records":"secret","files":[]}`, readAnyID, false},
+	"applyMigrations":    {`POST /v1/migrations/up {"records":"secret","files":[]}`, readAnyID, false}, // steps: TestMigrationPermissions
+	"finishMigrations":   {`POST /v1/migrations/finish {"records":"secret"}`, readAnyID, false},
+	"undoMigrations":     {`POST /v1/migrations/down {"records":"secret","to":0}`, readAnyID, false},
+	"acceptMigration": {
+		`POST /v1/migrations/accept {"records":"secret","file":{"name":"1.yaml","text":"steps: [createCollection: {collection: a}]"}}`, readAnyID, false,
+	},
+
 	"listInsights":     {"GET /v1/insights", "operate|monitor", false},
 	"getMetricHistory": {"GET /v1/metric-history", anyUser, false},
 

@@ -395,7 +395,7 @@ func (n *Node) serve() {
 	gate := n.gate()
 	n.httpAPI = httpapi.New(httpapi.Options{
 		Engine: n.engine, Gate: gate, Native: n.clients, Origins: n.cfg.HTTPOrigins, KnownHost: n.knownHost, Version: Version,
-		Trace: n.protocolTracing(),
+		Trace: n.protocolTracing(), Connect: n.own.get,
 	})
 	n.http = serveHTTP(n.httpPort, n.cfg.TLS, n.metrics, n.ready, gate, n.httpAPI, n.scim(gate), n.dashboard(gate))
 }

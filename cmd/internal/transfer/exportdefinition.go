@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/jsonschema"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
@@ -102,8 +103,8 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, d *api.Descr
 	options := doc.EmptyMap()
 	for _, p := range d.Policies {
 		switch {
-		case p.Kind == api.PolicySchema && validator.MongoOptions(p.Body).Equal(p.Body):
-			for it := doc.Raw(p.Body).Iter(); it.Next(); {
+		case p.Kind == api.PolicySchema && isMongoValidator(p.Body):
+			for it := validator.MongoOptions(p.Body).Iter(); it.Next(); {
 				options = catalog.WithOption(options, string(it.Key()), it.Value())
 			}
 		case p.Kind == api.PolicyCollation:
@@ -117,4 +118,9 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, d *api.Descr
 		name += ".gz"
 	}
 	return writeMetadataFile(ctx, name, file, collection, options, append(unique, defined...))
+}
+
+// isMongoValidator reports whether MongoDB's options say all that a schema policy does.
+func isMongoValidator(body doc.Raw) bool {
+	return jsonschema.LiteralName(body) == "" && validator.MongoOptions(body).Equal(jsonschema.WithoutPaths(body))
 }

@@ -296,11 +296,13 @@ func (m *dumpMetadata) descriptor(collection string) *api.Descriptor {
 		d.Indexes = slices.DeleteFunc(d.Indexes, func(x api.IndexInfo) bool { return x.Spec.Name == catalog.TimeIndex })
 	}
 	if p := d.Policy(api.PolicyMaterialized); p != nil { // its source is in the database that it is imported to
-		on, _ := doc.Field(p.Body, "on")
-		source, _ := on.Str()
 		database, _ := catalog.Namespace(collection)
-		if exported, name := catalog.Namespace(source); exported != database {
-			p.Body = catalog.WithOption(p.Body, "on", doc.AppendString(nil, catalog.Name(database, name)))
+		for _, field := range []string{"on", "renamed"} {
+			value, _ := doc.Field(p.Body, field)
+			source, _ := value.Str()
+			if exported, name := catalog.Namespace(source); source != "" && exported != database {
+				p.Body = catalog.WithOption(p.Body, field, doc.AppendString(nil, catalog.Name(database, name)))
+			}
 		}
 	}
 	return d

@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/jsonschema"
 	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
@@ -34,7 +35,7 @@ func policiesOf(options doc.Raw) (all []api.Policy) {
 		all = append(all, api.Policy{Kind: p.Kind, Body: p.Body})
 	}
 	if body := validator.MongoOptions(options); body != nil {
-		all = append(all, api.Policy{Kind: api.PolicySchema, Body: body})
+		all = append(all, api.Policy{Kind: api.PolicySchema, Body: jsonschema.WithPaths(body)})
 	}
 	return all
 }

@@ -129,7 +129,7 @@ func requirements(n api.Need, req api.Message) (all []requirement, known bool) {
 	}
 	on, ok := collectionOf(req)
 	all = []requirement{{n.Rights, on}}
-	if isPrivilegedWrite(req) {
+	if needsManage(req) {
 		all = append(all, requirement{api.RightManage, on})
 	}
 	if returnsDocuments(req) {
@@ -154,10 +154,16 @@ func renameRequirements(q *api.AlterRequest) []requirement {
 	return all
 }
 
-// isPrivilegedWrite reports whether a request skips the schema, or sets the creation time that a backup has.
-func isPrivilegedWrite(req api.Message) bool {
-	q, ok := req.(*api.WriteRequest)
-	return ok && slices.ContainsFunc(q.Items, isPrivileged)
+// needsManage reports whether a request skips the schema, sets the creation time that a backup has, or reads a
+// dropped collection.
+func needsManage(req api.Message) bool {
+	switch q := req.(type) {
+	case *api.WriteRequest:
+		return slices.ContainsFunc(q.Items, isPrivileged)
+	case *api.ScanRequest:
+		return q.Dropped
+	}
+	return false
 }
 
 func isPrivileged(it api.WriteItem) bool { return it.BypassValidation || it.RestoreCreatedAt != 0 }
@@ -233,7 +239,7 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 	}
 	c := caller
 	on, simple := collectionOf(req)
-	simple = simple && !returnsDocuments(req) && !isPrivilegedWrite(req) // it needs one permission
+	simple = simple && !returnsDocuments(req) && !needsManage(req) // it needs one permission
 	if last := c.cacheFor(want.Rights).Load(); simple && last != nil && last.view == v && last.rights == want.Rights && last.on == on {
 		return nil
 	}

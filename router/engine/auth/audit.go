@@ -413,7 +413,9 @@ func (r *Authorizer) RecordIntervention(caller *Principal, req api.Message) {
 		r.recordBypass(caller, q.Collection, q.Items)
 	case *api.CommitRequest:
 		for i := range q.Collections {
-			r.recordBypass(caller, q.Collections[i].Name, q.Collections[i].Writes)
+			if c := &q.Collections[i]; bypasses(c.Writes) { // a revert sets creation times, and is validated
+				r.recordBypass(caller, c.Name, c.Writes)
+			}
 		}
 	case *api.TxnAbortRequest:
 		rec.Action, rec.Detail = "abort transaction", fmt.Sprintf("%x-%x", q.Time, q.Random[:min(len(q.Random), 6)])

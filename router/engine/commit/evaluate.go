@@ -24,6 +24,9 @@ import (
 // MaxParallelReads is how many documents of one request are evaluated at once. Each holds two versions.
 const MaxParallelReads = 16
 
+// prefetchDocs is how many stored versions one request reads for the evaluation.
+const prefetchDocs = 256
+
 // evaluatedDoc is a document whose next version the coordinator computes before the commit: for an access
 // policy, for hooks, for unique values, or because Apply does not know the update's operators. The commit
 // validates the version that was read.
@@ -181,8 +184,11 @@ func (t *Transaction) evaluateAll(ctx context.Context, docs []*evaluatedDoc) *ap
 		return nil
 	}
 	var size atomic.Int64
-	if e := t.evaluateEach(ctx, docs, &size); e != nil {
-		return e
+	for some := range slices.Chunk(docs, prefetchDocs) {
+		t.prefetchRead(ctx, some)
+		if e := t.evaluateEach(ctx, some, &size); e != nil {
+			return e
+		}
 	}
 	for _, d := range docs {
 		if t.rejection = d.rejection; d.rejection != nil {
@@ -203,6 +209,30 @@ func (t *Transaction) evaluateAll(ctx context.Context, docs []*evaluatedDoc) *ap
 		t.addEntries(docs)
 	}
 	return nil
+}
+
+// prefetchRead gets, with one request, the versions that the transaction has read in the collection of the first
+// document. The others are read one by one.
+func (t *Transaction) prefetchRead(ctx context.Context, all []*evaluatedDoc) {
+	coll := all[0].coll
+	req := &api.GetRequest{Collection: coll.Name, MaxBytes: prefetchBytes, AtTime: coll.NamedAt}
+	var docs []*evaluatedDoc
+	for _, d := range all {
+		if d.coll == coll && d.read && d.at != 0 {
+			docs = append(docs, d)
+			req.IDs = append(req.IDs, d.id())
+			req.AtTime = max(req.AtTime, uint64(d.at))
+		}
+	}
+	if len(docs) <= MaxParallelReads {
+		return
+	}
+	reply, e := t.r.Get(ctx, req)
+	for i := 0; e == nil && i < len(docs); i++ {
+		if got := &reply.Results[i]; got.Error == nil && hlc.Timestamp(got.Doc.UpdatedAt) == docs[i].at {
+			docs[i].prefetched = &got.Doc
+		}
+	}
 }
 
 // evaluateEach evaluates documents in parallel. It returns the first error.
@@ -283,6 +313,10 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 			return nil
 		}
 		d.ops = d.resultOps(&old, next.Body, &how)
+		if n := len(d.items); n > 0 && d.items[n-1].RestoreCreatedAt != 0 && next.Body != nil {
+			last := &d.ops[len(d.ops)-1]
+			last.RestoreVersion, last.RestoreCreatedAt = d.items[n-1].RestoreVersion, d.items[n-1].RestoreCreatedAt
+		}
 	}
 	if d.set == nil {
 		return nil

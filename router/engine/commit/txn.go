@@ -449,7 +449,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 				return e
 			}
 			w.FullLanguage = check.FullLanguage
-			if w.Op == api.OpRestore || w.RestoreCreatedAt != 0 {
+			if w.Op == api.OpRestore || w.RestoreCreatedAt != 0 && hook.WriterOf(ctx).Origin != hook.Revert {
 				return api.Refuse(api.CodeBadRequest, "%s: a transaction restores nothing (read the version, then put it)", router.Subject{Collection: c.Name, ID: w.ID})
 			}
 			p := router.PartitionOf(v, coll, w.ID)

@@ -152,6 +152,12 @@ func (s *scanExecution) locate(ctx context.Context) (e *api.Error) {
 			s.view, s.coll, e = v, former, nil
 		}
 	}
+	if req.Dropped && e != nil && e.Code == api.CodeCollectionNotFound {
+		v := s.r.Opts.Placement.View()
+		if dropped, ok := v.CollectionAt(req.Collection, req.AtTime); ok {
+			s.view, s.coll, e = v, dropped, nil
+		}
+	}
 	if e != nil {
 		return e
 	}

@@ -85,8 +85,12 @@ func checkBranch(ctx context.Context, s *engine.Session, raw doc.Raw) (collectio
 		case slices.Contains(args.Collections[:i], name):
 			return "", "", api.Refuse(api.CodeBadCollection, "%s is named twice", name)
 		}
-		if _, e := engine.CollectionSince(v, name, args.At); e != nil {
+		c, e := sourceAt(v, name, args.At)
+		if e != nil {
 			return "", "", e
+		}
+		if err := requireSource(s, v, name, c); err != nil {
+			return "", "", err
 		}
 	}
 	if err := checkVacant(v, args.Name); err != nil {
@@ -98,6 +102,26 @@ func checkBranch(ctx context.Context, s *engine.Session, raw doc.Raw) (collectio
 		}
 	}
 	return api.InDatabase(args.Name, args.Collections[0]), fmt.Sprintf("copy %s of %s into the branch %s", router.Plural(len(args.Collections), "collection"), source, args.Name), nil
+}
+
+// sourceAt returns the collection that had a name at a timestamp; 0 means now.
+func sourceAt(v *placement.View, name string, at uint64) (*placement.Collection, *api.Error) {
+	if c, ok := v.CollectionAt(name, at); ok {
+		return c, nil
+	}
+	return engine.CollectionSince(v, name, at)
+}
+
+// requireSource checks the permissions on a source that no longer has its name.
+func requireSource(s *engine.Session, v *placement.View, name string, c *placement.Collection) error {
+	now, _ := v.CollectionByID(c.ID)
+	switch {
+	case c.Policy(api.PolicyKeyVault) != nil:
+		return api.Refuse(api.CodeKeyVault, "%s was a key vault, which does not support branches", name)
+	case now.Dropping(): // as an undrop does
+		return s.Require(api.RightManage, now.Name)
+	}
+	return s.Require(api.RightRead, now.Name)
 }
 
 // checkVacant rejects a database that has a collection or a view.
@@ -132,6 +156,9 @@ func runBranch(ctx context.Context, j *engine.Job) error {
 	if err != nil {
 		return err
 	}
+	if err := b.bindSources(ctx); err != nil {
+		return err
+	}
 	if err := j.Step(ctx, b.start); err != nil {
 		return err
 	}
@@ -150,7 +177,7 @@ func runBranch(ctx context.Context, j *engine.Job) error {
 			return err
 		}
 		insert := func(ctx context.Context, batch *engine.Batch) error { return b.insert(ctx, batch, b.temporary(name)) }
-		if err := j.Visit(ctx, engine.Visit{Collection: name, At: at, Batch: insert}); err != nil {
+		if err := j.Visit(ctx, engine.Visit{Collection: name, At: at, Dropped: true, Batch: insert}); err != nil {
 			return err
 		}
 		if err := b.step(ctx, name, b.copyIndexes); err != nil {
@@ -165,8 +192,28 @@ func runBranch(ctx context.Context, j *engine.Job) error {
 	return b.publish(ctx)
 }
 
+// bindSources makes the job follow the collections that had the names at the branch's time.
+func (b *branching) bindSources(ctx context.Context) error {
+	v, e := b.e.CurrentView(ctx, "")
+	if e != nil {
+		return e
+	}
+	for _, name := range b.Collections {
+		if b.j.Bound(name) {
+			continue
+		}
+		c, e := sourceAt(v, name, cmp.Or(b.j.Value("snapshotAt"), b.At))
+		if e != nil {
+			return e
+		}
+		b.j.Bind(name, c)
+	}
+	return nil
+}
+
 // start chooses the timestamp, and estimates the work.
 func (b *branching) start(ctx context.Context, batch *engine.Batch) (err error) {
+	b.noteOmitted(batch)
 	for _, name := range b.Collections {
 		n, err := b.j.Count(ctx, name)
 		if err != nil {
@@ -182,9 +229,30 @@ func (b *branching) start(ctx context.Context, batch *engine.Batch) (err error) 
 	return err
 }
 
+// noteOmitted lists the collections of the source's database that no branch of this time can have.
+func (b *branching) noteOmitted(batch *engine.Batch) {
+	v, database := b.e.Opts.Placement.View(), api.DatabaseOf(b.Collections[0])
+	for c := range v.Collections.All() {
+		if c.Policy(api.PolicyKeyVault) != nil && !c.Dropping() && api.DatabaseOf(c.Name) == database {
+			batch.Note(c.Name, "a key vault is not copied, so that a deleted key stays deleted")
+		}
+	}
+	later := api.ChangesAfter(v.Journal.Changes, b.At)
+	for _, x := range later {
+		if b.At == 0 || x.What != api.CatalogDropped || x.Collection.CreatedAt > b.At {
+			continue
+		}
+		name, _ := api.NameBefore(later, x.Collection.ID)
+		if _, readable := v.CollectionAt(name, b.At); !readable && name != "" && api.DatabaseOf(name) == database {
+			batch.Note(name, "its documents of that time are gone: it was purged, or is a materialized view that was rebuilt")
+		}
+	}
+}
+
 // copying is one collection of a branch.
 type copying struct {
 	view   *placement.View
+	name   string // of the source, at the branch's time
 	source *placement.Collection
 	plan   definition.Plan
 	target string // the temporary name
@@ -196,13 +264,14 @@ func (b *branching) step(ctx context.Context, name string, do func(context.Conte
 	return b.j.Step(ctx, func(ctx context.Context, batch *engine.Batch) error {
 		ctx, cancel := b.e.WithDeadline(ctx)
 		defer cancel()
-		c := &copying{target: b.temporary(name), batch: batch}
+		c := &copying{name: name, target: b.temporary(name), batch: batch}
 		var e *api.Error
 		if c.view, e = b.e.CurrentView(ctx, name); e != nil {
 			return e
 		}
-		if c.source, e = engine.CollectionSince(c.view, name, b.At); e != nil {
-			return e
+		var err error
+		if c.source, err = b.j.Collection(ctx, name); err != nil {
+			return err
 		}
 		then, e := c.source.DefinitionAt(b.At, c.view.Revisions(b.At, false))
 		if e != nil {
@@ -227,7 +296,9 @@ func (b *branching) change(ctx context.Context, c *copying, id api.RequestID, co
 func (b *branching) wanted(c *copying, then placement.Definition) *api.Descriptor {
 	origin, _ := doc.Form2.Marshal(&b.BranchOrigin) // it was decoded from a document
 	policies := []api.Policy{{Kind: api.PolicyBranch, Body: origin}, b.references(then.Policies)}
-	if current := c.source.Policy(api.PolicyAccess); current != nil {
+	if body := engine.PolicyBody(c.view, c.name, api.PolicyAccess); len(body) > 0 { // another collection may have replaced the source
+		policies = append(policies, api.Policy{Kind: api.PolicyAccess, Body: body})
+	} else if current := c.source.Policy(api.PolicyAccess); current != nil {
 		policies = append(policies, *current)
 	}
 	return &api.Descriptor{
@@ -296,7 +367,7 @@ func (b *branching) copyIndexes(ctx context.Context, c *copying) *api.Error {
 
 func (b *branching) copyPolicies(ctx context.Context, c *copying) *api.Error {
 	for _, omitted := range c.plan.Omitted {
-		c.batch.Note(c.source.Name, omitted)
+		c.batch.Note(c.name, omitted)
 	}
 	return b.apply(ctx, c, c.plan.Last)
 }

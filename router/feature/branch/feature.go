@@ -15,7 +15,7 @@ func Feature() engine.Feature {
 		Policies: []engine.PolicyKind{{Name: api.PolicyBranch, Check: checkBranchPolicy, Inert: true, Copies: copies}},
 		Start: func(*engine.Engine) engine.Parts {
 			return engine.Parts{Jobs: []engine.JobKind{
-				{Name: api.JobRevert, Check: checkRevert, Run: runRevert},
+				{Name: api.JobRevert, Check: checkRevert, Run: runRevert, Snapshot: true},
 				{Name: api.JobBranch, Check: checkBranch, Run: runBranch, Abort: abortBranch},
 			}}
 		},

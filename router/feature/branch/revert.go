@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -17,28 +18,32 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// maxExchange bounds the documents that one transaction restores because they hold each other's unique values.
-const maxExchange = 2000
-
-// maxRounds bounds how often a revert visits a collection that references itself.
-const maxRounds = 20
-
-// reversion is a job that undoes the changes between a timestamp and its own start. It skips a document
-// that is written after its start, so it loses no write that it was not asked to undo. For the same reason its
-// deletes run no actions of references: it skips a document that others still reference.
+// reversion is a job that undoes the changes between a timestamp and its own start. It visits the documents of
+// each collection at the start, and then those at the timestamp, among which are the deleted ones.
+//
+// It skips a document that is written after its start, so it loses no write that it was not asked to undo. For the
+// same reason its deletes run no actions of references: it skips a document that others still reference.
+// See graph for the order of its writes.
 type reversion struct {
 	api.RevertArgs
-	j      *engine.Job
-	filter *query.Filter
-	start  hlc.Timestamp
+	j       *engine.Job
+	filters map[string]*query.Filter // by collection
+	start   hlc.Timestamp
 	// replaced has, by ID, the versions that the last batch of an undone job's writes had replaced.
 	replaced map[string]*api.Document
+	// decided has the documents with dependencies that earlier batches have examined and left unchanged, so that a
+	// chain is followed once. The value says why one cannot be restored; it is nil if a dry run would restore it.
+	decided map[docKey]*api.Error
 }
 
-// restoration is a change to undo. A nil version is a document that does not exist.
-type restoration struct {
+// change is a change to undo. A nil version is a document that does not exist.
+type change struct {
 	id            string
 	before, after *api.Document
+}
+
+func collectionsOf(args *api.RevertArgs) []string {
+	return append([]string{args.Collection}, args.Others...)
 }
 
 func checkRevert(ctx context.Context, s *engine.Session, raw doc.Raw) (collection, description string, err error) {
@@ -46,118 +51,148 @@ func checkRevert(ctx context.Context, s *engine.Session, raw doc.Raw) (collectio
 	if err := engine.DecodeArgs(raw, &args); err != nil {
 		return "", "", err
 	}
-	name, to := args.Collection, hlc.Timestamp(args.To)
-	if e := router.CheckName(name); e != nil {
-		return "", "", e
+	v := s.Engine().Opts.Placement.View() // refreshed by the submission
+	switch {
+	case (len(args.Others) > 0 || args.Kept != "") && v.Level < placement.Level5:
+		return "", "", api.Refuse(api.CodeUnsupported, "this revert needs cluster level 5 (upgrade all nodes, then run idb cluster finalize)")
+	case len(args.Others) >= api.MaxBranchCollections:
+		return "", "", api.Refuse(api.CodeTooManyItems, "a revert has at most %d collections", api.MaxBranchCollections)
+	case args.Job != "" && len(args.Others) > 0:
+		return "", "", api.Refuse(api.CodeBadRequest, "the writes of a job are undone in one collection at a time")
+	case (args.Kept == "") != (args.Records == ""), args.Kept != "" && (args.Job == "" || args.Records == api.SessionRecords):
+		return "", "", api.Refuse(api.CodeBadRequest, "records and kept belong together, and to the undo of a migration's job")
 	}
-	description = "revert to " + engine.TimeText(to)
+	names := collectionsOf(&args)
+	for i, name := range names {
+		if slices.Contains(names[:i], name) {
+			return "", "", api.Refuse(api.CodeBadCollection, "%s is named twice", name)
+		}
+		if err := checkReverted(ctx, s, v, &args, name); err != nil {
+			return "", "", err
+		}
+	}
+	description = "revert to " + engine.TimeText(hlc.Timestamp(args.To))
 	if args.Job != "" {
 		description = "undo job " + args.Job
 	}
-	if err = s.Require(api.RightRead, name); args.DryRun {
+	if len(args.Others) > 0 {
+		description += ", with " + strings.Join(args.Others, ", ")
+	}
+	if args.DryRun {
 		description += " (dry run)"
-	} else if err == nil {
+	}
+	return args.Collection, description, nil
+}
+
+// checkReverted validates one collection of a revert.
+func checkReverted(ctx context.Context, s *engine.Session, v *placement.View, args *api.RevertArgs, name string) error {
+	if e := router.CheckName(name); e != nil {
+		return e
+	}
+	err := s.Require(api.RightRead, name)
+	if err == nil && !args.DryRun {
 		err = s.Require(api.RightWrite, name)
 	}
 	if err != nil {
-		return "", "", err
+		return err
 	}
-	v := s.Engine().Opts.Placement.View() // refreshed by the submission
 	if _, err := engine.ParseJobFilter(v, name, args.Where, query.Options{Now: time.Now()}); err != nil {
-		return "", "", err
+		return err
 	}
-	since := args.To
 	switch {
 	case engine.IsSystem(name):
-		return "", "", api.Refuse(api.CodeBadCollection, "%s: a system collection cannot be reverted", name)
+		return api.Refuse(api.CodeBadCollection, "%s: a system collection cannot be reverted", name)
 	case args.To == 0:
-		return "", "", api.Refuse(api.CodeBadRequest, "%s: the time to revert to is missing", name)
-	case args.Job != "": // a migration may have renamed the collection and renamed it back
-		since = 0
+		return api.Refuse(api.CodeBadRequest, "%s: the time to revert to is missing", name)
 	}
 	if e := router.RejectVault(v, name, "reverts"); e != nil {
-		return "", "", e
+		return e
 	}
-	if _, e := engine.CollectionSince(v, name, since); e != nil {
-		return "", "", e
+	c, e := engine.CollectionSince(v, name, 0)
+	if e != nil {
+		return e
 	}
-	if e := s.Engine().Reads.CheckTime(ctx, v, args.To, router.Subject{Collection: name}); e != nil {
-		return "", "", e
+	// After a swap or a replacement, the collection's own past is not that of its name. A job's writes need no name.
+	then, named := v.CollectionAt(name, args.To)
+	if args.Job == "" && (v.NameAt(c, args.To) == "" || named && then.ID != c.ID) {
+		if _, e := engine.CollectionSince(v, name, args.To); e != nil {
+			return e
+		}
 	}
-	return name, description, nil
+	return router.AsError(s.Engine().Reads.CheckTime(ctx, v, args.To, router.Subject{Collection: name}))
 }
 
 func runRevert(ctx context.Context, j *engine.Job) (err error) {
-	r := &reversion{j: j}
+	r := &reversion{j: j, filters: map[string]*query.Filter{}, decided: map[docKey]*api.Error{}}
 	if err := engine.DecodeArgs(j.Args, &r.RevertArgs); err != nil {
 		return err
 	}
-	if r.filter, err = j.ParseFilter(r.Collection, r.Where, false); err != nil {
-		return err
-	}
-	to := hlc.Timestamp(r.To)
-	if err := j.KeepHistory(ctx, r.Collection, to); err != nil {
-		return err
-	}
-	err = j.Step(ctx, func(ctx context.Context, b *engine.Batch) error {
-		start, err := j.Now(ctx)
-		if err != nil {
+	names, to := collectionsOf(&r.RevertArgs), hlc.Timestamp(r.To)
+	for _, name := range names {
+		if r.filters[name], err = j.ParseFilter(ctx, name, r.Where, false); err != nil {
 			return err
 		}
-		b.Add("startedAt", uint64(max(start, to)))
-		count, err := j.Count(ctx, r.Collection)
-		if r.Job == "" {
-			count *= 2 // both visits
+		if err := j.KeepHistory(ctx, name, to); err != nil {
+			return err
 		}
-		b.Expect(count)
-		return err
-	})
-	if err != nil {
+	}
+	if err := j.Step(ctx, r.begin); err != nil {
 		return err
 	}
 	r.start = hlc.Timestamp(j.Value("startedAt"))
 	j.Session = j.Session.WithOrigin(hook.Revert)
 	if r.Job != "" {
-		// A rejected document fails the job. If it were skipped, the migration would count as undone.
 		return j.Visit(ctx, engine.Visit{Collection: r.Collection, At: to, Batch: r.undoWrites, Source: r.readWrites})
 	}
-	existing := engine.Visit{Collection: r.Collection, At: r.start, Batch: r.revertExisting, Rejected: skipRejected}
-	deleted := engine.Visit{Collection: r.Collection, At: to, Batch: r.revertDeleted, Rejected: skipRejected}
-	for round := 1; ; round++ {
-		if err := j.Visit(ctx, existing); err != nil {
-			return err
-		}
-		if err := j.Visit(ctx, deleted); err != nil || !r.repeats(round) {
-			return err
-		}
-		if err := j.Step(ctx, retrySkipped); err != nil {
+	for _, name := range names {
+		if err := r.revertCollection(ctx, name); err != nil {
 			return err
 		}
 	}
-}
-
-// repeats reports whether another round follows. If a collection references itself, a document may have been
-// skipped only because another one was not reverted yet. Rounds follow while they skip fewer.
-func (r *reversion) repeats(round int) bool {
-	j := r.j
-	if j.Replays() { // an earlier attempt has begun the next round
-		return true
-	}
-	skipped := j.Value("skipped")
-	if r.DryRun || skipped == 0 || round == maxRounds || round > 1 && skipped >= j.Value("retried") {
-		return false
-	}
-	isOwn := func(from placement.Referrer) bool { return from.Collection.Name == r.Collection }
-	return slices.ContainsFunc(j.Engine().Opts.Placement.View().Collections.Referrers(r.Collection), isOwn)
-}
-
-// retrySkipped forgets the skipped documents, which the next round finds again.
-func retrySkipped(_ context.Context, b *engine.Batch) error {
-	b.ForgetSkipped("retried")
 	return nil
 }
 
-// skipRejected lists a document whose earlier version the collection's current rules do not allow.
+// begin chooses the start, and estimates the work.
+func (r *reversion) begin(ctx context.Context, b *engine.Batch) error {
+	start, err := r.j.Now(ctx)
+	if err != nil {
+		return err
+	}
+	if r.j.Engine().Opts.Placement.View().Level >= placement.Level5 { // the node that accepted the job has taken a snapshot
+		start = hlc.Timestamp(r.j.Entry.SubmittedAt)
+	}
+	b.Add("startedAt", max(uint64(start), r.To))
+	if len(r.Where) > 0 { // the visits count what an index leaves of them
+		return nil
+	}
+	for _, name := range collectionsOf(&r.RevertArgs) {
+		count, err := r.j.Count(ctx, name)
+		if err != nil {
+			return err
+		}
+		if r.Job == "" {
+			count *= 2 // both visits
+		}
+		b.Expect(count)
+	}
+	return nil
+}
+
+func (r *reversion) revertCollection(ctx context.Context, name string) error {
+	to := hlc.Timestamp(r.To)
+	ids, err := r.j.Matches(ctx, name, r.Where, r.start, to)
+	if err != nil {
+		return err
+	}
+	existing := func(ctx context.Context, b *engine.Batch) error { return r.revertExisting(ctx, b, name) }
+	if err := r.j.Visit(ctx, engine.Visit{Collection: name, IDs: ids, At: r.start, Batch: existing, Rejected: skipRejected}); err != nil {
+		return err
+	}
+	deleted := func(ctx context.Context, b *engine.Batch) error { return r.revertDeleted(ctx, b, name) }
+	return r.j.Visit(ctx, engine.Visit{Collection: name, IDs: ids, At: to, Batch: deleted, Rejected: skipRejected})
+}
+
+// skipRejected lists a document whose earlier version only the commit has rejected, as a plugin's hook does.
 func skipRejected(_ context.Context, b *engine.Batch, cause *api.Error) error {
 	if cause.Code == api.CodeTooManyItems || cause.Code == api.CodeQueryFailed {
 		return cause
@@ -167,223 +202,94 @@ func skipRejected(_ context.Context, b *engine.Batch, cause *api.Error) error {
 }
 
 // revertExisting takes the documents that existed at the start.
-func (r *reversion) revertExisting(ctx context.Context, b *engine.Batch) error {
+func (r *reversion) revertExisting(ctx context.Context, b *engine.Batch, name string) error {
+	var changes []change
 	var ids []string
 	for i := range b.Docs {
-		if b.Docs[i].UpdatedAt > r.To {
-			ids = append(ids, b.Docs[i].ID)
+		if d := &b.Docs[i]; d.UpdatedAt > r.To {
+			changes = append(changes, change{id: d.ID, after: d})
+			ids = append(ids, d.ID)
 		}
 	}
-	changes, err := r.changesOf(ctx, ids)
-	if err != nil {
-		return err
+	// The earlier versions may be far larger than those that filled the batch.
+	for done, size := 0, 0; done < len(ids); {
+		before, err := r.j.GetAt(ctx, name, ids[done:min(len(ids), done+engine.GetDocs)], hlc.Timestamp(r.To))
+		if err != nil {
+			return err
+		}
+		for _, d := range before {
+			changes[done].before = d
+			size += bodyBytes(d)
+			done++
+		}
+		if size > api.MaxFrameBytes {
+			return api.Refuse(api.CodeFrameTooLarge, "%s: the earlier versions do not fit in one transaction", b.Collection)
+		}
 	}
 	return r.restore(ctx, b, changes)
 }
 
 // revertDeleted takes the documents that existed at the earlier time.
-func (r *reversion) revertDeleted(ctx context.Context, b *engine.Batch) error {
+func (r *reversion) revertDeleted(ctx context.Context, b *engine.Batch, name string) error {
 	ids := make([]string, len(b.Docs))
 	for i := range b.Docs {
 		ids[i] = b.Docs[i].ID
 	}
-	later, err := r.j.Session.Backend().Get(ctx, r.Collection, ids, r.start)
+	later, err := r.j.GetAt(ctx, name, ids, r.start)
 	if err != nil {
 		return err
 	}
-	var changes []restoration
+	var changes []change
 	for i := range later {
 		if later[i] == nil {
-			changes = append(changes, restoration{id: ids[i], before: &b.Docs[i]})
+			changes = append(changes, change{id: ids[i], before: &b.Docs[i]})
 		}
 	}
 	return r.restore(ctx, b, changes)
 }
 
-// changesOf reads documents at both timestamps.
-func (r *reversion) changesOf(ctx context.Context, ids []string) (changes []restoration, err error) {
-	// The earlier versions may be far larger than those that filled the batch.
-	for size := 0; len(ids) > 0; {
-		some := ids[:min(len(ids), 32)]
-		reads := r.j.Session.Backend()
-		before, err := reads.Get(ctx, r.Collection, some, hlc.Timestamp(r.To))
-		if err != nil {
-			return nil, err
-		}
-		after, err := reads.Get(ctx, r.Collection, some, r.start)
-		if err != nil {
-			return nil, err
-		}
-		for i, id := range some {
-			if changes = append(changes, restoration{id, before[i], after[i]}); before[i] != nil {
-				size += len(before[i].Body)
-			}
-		}
-		if ids = ids[len(some):]; size > api.MaxFrameBytes {
-			return nil, api.Refuse(api.CodeFrameTooLarge, "%s: the earlier versions do not fit in one transaction", r.Collection)
-		}
+// changesOf returns what there is to undo in a few documents.
+func (r *reversion) changesOf(ctx context.Context, name string, ids []string) ([]change, error) {
+	after, err := r.j.GetAt(ctx, name, ids, r.start)
+	if err != nil {
+		return nil, err
+	}
+	before := make([]*api.Document, len(ids))
+	if r.Job == "" {
+		before, err = r.j.GetAt(ctx, name, ids, hlc.Timestamp(r.To))
+	}
+	for i := 0; r.Job != "" && i < len(ids) && err == nil; i++ {
+		before[i], err = r.replacedByJob(ctx, after[i])
+	}
+	if err != nil {
+		return nil, err
+	}
+	changes := make([]change, len(ids))
+	for i, id := range ids {
+		changes[i] = change{id, before[i], after[i]}
 	}
 	return changes, nil
 }
 
-// readWrites reads the next versions that the undone job has written, from the change feed.
-func (r *reversion) readWrites(ctx context.Context, from []byte, limit int) (docs []api.Document, next []byte, err error) {
-	page, e := r.j.Session.WatchByID(ctx, &api.WatchRequest{Collection: r.Collection, From: from, After: r.To, Before: true, MaxEvents: uint32(limit), MaxBytes: engine.VisitBytes}, 0)
-	if e != nil {
-		return nil, nil, e
-	}
-	label := api.JobLabel(r.Job)
-	r.replaced = map[string]*api.Document{}
-	for i := range page.Events {
-		switch event := &page.Events[i]; {
-		case event.Time > uint64(r.start):
-			return docs, nil, nil
-		case event.What != 0 || page.Provenance[i].Label != label:
-		case len(docs) == limit || r.replaced[event.Doc.ID] != nil:
-			return docs, next, nil
-		default:
-			if event.Cut {
-				was, err := r.j.Session.Backend().Get(ctx, r.Collection, []string{event.Doc.ID}, hlc.Timestamp(event.Time-1))
-				if err != nil {
-					return nil, nil, err
-				}
-				event.Was = *cmp.Or(was[0], &api.Document{})
-			}
-			docs, next, r.replaced[event.Doc.ID] = append(docs, event.Doc), event.Place, &event.Was
-		}
-	}
-	if !page.More && page.Time >= uint64(r.start) {
-		return docs, nil, nil
-	}
-	return docs, page.Until, nil
-}
-
-// undoWrites takes the versions that readWrites has returned.
-func (r *reversion) undoWrites(ctx context.Context, b *engine.Batch) error {
-	existing := func(d *api.Document) *api.Document {
-		if d.Version == 0 || d.Deleted {
-			return nil
-		}
-		return d
-	}
-	changes := make([]restoration, len(b.Docs))
-	for i := range b.Docs {
-		d := &b.Docs[i]
-		changes[i] = restoration{d.ID, existing(r.replaced[d.ID]), existing(d)}
-	}
-	return r.restore(ctx, b, changes)
-}
-
-func sameBody(a, b *api.Document) bool {
-	return a == b || a != nil && b != nil && bytes.Equal(a.Body, b.Body)
-}
-
 // selects reports whether a change is one that the job is to undo.
-func (r *reversion) selects(ctx context.Context, c *restoration) (bool, error) {
+func (r *reversion) selects(ctx context.Context, name string, c *change) (bool, error) {
+	if sameDocument(c.before, c.after) {
+		return false, nil
+	}
 	for _, d := range []*api.Document{c.before, c.after} {
-		if d == nil || sameBody(c.before, c.after) {
+		if d == nil {
 			continue
 		}
-		if matches, err := engine.MatchDocument(ctx, r.filter, r.Collection, d); matches || err != nil {
+		if matches, err := engine.MatchDocument(ctx, r.filters[name], name, d); matches || err != nil {
 			return matches, err
 		}
 	}
 	return false, nil
 }
 
-// restore undoes changes. If an earlier version needs a unique value that another document holds now, that
-// one is restored in the same transaction; its own batch then finds nothing to do.
-func (r *reversion) restore(ctx context.Context, b *engine.Batch, changes []restoration) error {
-	restored := map[string]bool{}
-	var needed []api.UniqueValue // whose holders the changes are; nil: they are the batch's own
-	for len(changes) > 0 {
-		puts, err := r.write(ctx, b, changes, restored, needed == nil)
-		if err != nil {
-			return err
-		}
-		for _, v := range needed {
-			if !restored[v.Holder] {
-				return v.Error
-			}
-		}
-		if len(restored) > maxExchange {
-			return api.Refuse(api.CodeTooManyItems, "%s: more than %d documents have exchanged unique values with each other (drop the unique index, run idb job resume, and create the index again)", r.Collection, maxExchange)
-		}
-		if needed, err = r.heldElsewhere(ctx, puts, restored); err != nil {
-			return err
-		}
-		var holders []string
-		for _, v := range needed {
-			if r.Job != "" { // only the feed knows what that job wrote
-				return v.Error
-			}
-			holders = append(holders, v.Holder)
-		}
-		if changes, err = r.changesOf(ctx, holders); err != nil {
-			return err
-		}
-	}
-	return nil
+// sameDocument compares two versions by their bodies and their positions in the insertion order.
+func sameDocument(a, b *api.Document) bool {
+	return a == b || a != nil && b != nil && a.CreatedAt == b.CreatedAt && bytes.Equal(a.Body, b.Body)
 }
 
-// write buffers the writes that undo changes, adds their IDs to restored, and returns the documents that
-// it puts. own says that the batch visits them, and not a later one.
-func (r *reversion) write(ctx context.Context, b *engine.Batch, all []restoration, restored map[string]bool, own bool) (puts []api.Document, err error) {
-	var changes []restoration
-	var ids []string
-	for i := range all {
-		selected, err := r.selects(ctx, &all[i])
-		if err != nil {
-			return nil, err
-		}
-		if selected {
-			changes, ids = append(changes, all[i]), append(ids, all[i].id)
-		}
-	}
-	current, err := b.Tx.GetMany(ctx, r.Collection, ids)
-	if err != nil {
-		return nil, err
-	}
-	for i, c := range changes {
-		if restored[c.id] || sameBody(current[i], c.before) {
-			continue
-		}
-		if !sameBody(current[i], c.after) {
-			if own {
-				b.Skip(c.id, "it was written again, and keeps that version")
-			}
-			continue
-		}
-		item, count := api.WriteItem{Op: api.OpDelete, ID: c.id}, "deleted"
-		if restored[c.id] = true; c.before != nil {
-			item.Op, item.Body, count = api.OpPut, c.before.Body, "restored"
-			if puts = append(puts, api.Document{ID: c.id, Body: item.Body}); c.after == nil {
-				count = "reinserted"
-			}
-		}
-		if own || !r.DryRun {
-			b.Add(count, 1)
-		}
-		if !r.DryRun {
-			if _, err := b.Tx.Write(ctx, r.Collection, item); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return puts, nil
-}
-
-// heldElsewhere returns the unique values of documents that a document outside the transaction holds.
-func (r *reversion) heldElsewhere(ctx context.Context, docs []api.Document, restored map[string]bool) (held []api.UniqueValue, err error) {
-	if len(docs) == 0 {
-		return nil, nil
-	}
-	// As the node, because a dry run lacks the write permission. The submitter may read every holder.
-	reply, err := r.j.Engine().NewSession(nil).Backend().UniqueValues(ctx, &api.UniqueValuesRequest{Collection: r.Collection, Docs: docs})
-	for _, v := range reply.Values {
-		if v.Error != nil && !restored[v.Holder] {
-			held = append(held, v)
-		}
-	}
-	return held, err
-}
+func bodyBytes(d *api.Document) int { return len(cmp.Or(d, &api.Document{}).Body) }

@@ -293,7 +293,8 @@ func (x *erasure) checkCatalog(ctx context.Context) error {
 	for c := range v.Collections.All() {
 		was, existed := x.view.CollectionByID(c.ID)
 		renamed := existed && (was.Name != c.Name || was.NamedAt != c.NamedAt || was.Dropping() != c.Dropping())
-		source, isView := v.Collection(views.DefinitionOf(c).On)
+		view := views.DefinitionOf(c)
+		source, isView := v.Collection(view.Source(v))
 		copied := !existed && (c.Policy(api.PolicyBranch) != nil && len(x.selectorsOf(v, c)) > 0 || isView && affected[source.ID])
 		if renamed && affected[c.ID] || copied {
 			return api.Refuse(api.CodeUnavailable, "the collection %s has changed during the erasure, which starts again", c.Name)

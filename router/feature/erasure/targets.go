@@ -161,7 +161,7 @@ func (x *erasure) affectedViews() []affectedView {
 	for i := 0; i < len(all); i++ {
 		for c := range x.view.Collections.All() {
 			d := views.DefinitionOf(c)
-			if d.On != all[i].Name || slices.ContainsFunc(all, func(seen affectedView) bool { return seen.ID == c.ID }) {
+			if d.Source(x.view) != all[i].Name || slices.ContainsFunc(all, func(seen affectedView) bool { return seen.ID == c.ID }) {
 				continue
 			}
 			stages, err := pipeline.ParseIncremental(d.Pipeline)

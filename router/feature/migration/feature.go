@@ -26,6 +26,7 @@ func start(*engine.Engine) engine.Parts {
 		Jobs: []engine.JobKind{
 			{Name: api.JobMigrateUpdate, Check: checkMigration("update documents for a migration"), Run: runMigrationUpdate},
 			{Name: api.JobMigrateShape, Check: checkMigration("reshape documents for a migration"), Run: runReshape},
+			{Name: api.JobMigrateRelease, Check: checkRelease, Run: runRelease},
 		},
 		Hooks: []engine.StagedHook{
 			{Stage: engine.StageDerive, Hook: expansionHook{cache: expansions}},

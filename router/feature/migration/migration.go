@@ -55,7 +55,7 @@ func parseMigrationUpdate(v *placement.View, collection string, args doc.Raw) (u
 	if err := args.Decode(&u.MigrationUpdate); err != nil {
 		return nil, "", err
 	}
-	if u.Records == api.SessionRecords { // a job may write there, for its checkpoint
+	if u.Records == api.SessionRecords || u.Records == collection { // a job may write there, for its checkpoint
 		return nil, "", fmt.Errorf("%s cannot hold the records of migrations", u.Records)
 	}
 	source, _ := v.Collection(collection)
@@ -86,7 +86,11 @@ func (u *migrationUpdate) apply(ctx context.Context, d *api.Document) (doc.Raw, 
 // change each document once; the receipt does the same for a job that is submitted again after the cluster
 // has forgotten it.
 func runMigrationUpdate(ctx context.Context, j *engine.Job) error {
-	u, _, err := parseMigrationUpdate(j.Engine().Opts.Placement.View(), collectionArgument(j.Args), j.Args)
+	c, err := j.Follow(ctx, collectionArgument(j.Args))
+	if err != nil {
+		return err
+	}
+	u, _, err := parseMigrationUpdate(j.Engine().Opts.Placement.View(), c.Name, j.Args)
 	if err != nil {
 		return api.Refuse(api.CodeBadMigration, "%v", err)
 	}
@@ -124,30 +128,57 @@ func runMigrationUpdate(ctx context.Context, j *engine.Job) error {
 	} else if stateOf(receipt) == api.ReceiptAbandoned {
 		return abandoned
 	}
-	paths := api.ChangedPaths(u.Update)
-	err = j.Visit(ctx, engine.Visit{Collection: u.Collection, Filter: u.Filter, Batch: func(ctx context.Context, b *engine.Batch) error {
-		var items []api.WriteItem
-		for i := range b.Docs {
-			body, err := u.apply(ctx, &b.Docs[i])
-			if err != nil {
-				return err
-			}
-			if body != nil {
-				items = append(items, api.WriteItem{Op: api.OpPut, ID: b.Docs[i].ID, Body: body, Paths: paths})
-			}
-		}
-		b.Add("matched", uint64(len(b.Docs)))
-		return writeChanged(ctx, b, u.Collection, items)
-	}})
+	if err := holdHistory(ctx, j, c, u.Since); err != nil {
+		return err
+	}
+	now, err := j.Now(ctx)
 	if err != nil {
+		return err
+	}
+	ids, err := j.Matches(ctx, u.Collection, u.Filter, now)
+	if err != nil {
+		return err
+	}
+	if err := j.Visit(ctx, engine.Visit{Collection: u.Collection, Filter: u.Filter, IDs: ids, Batch: u.updateBatch}); err != nil {
 		return err
 	}
 	return j.Step(ctx, advance(api.ReceiptStarted, api.ReceiptDone))
 }
 
-func writeChanged(ctx context.Context, b *engine.Batch, collection string, items []api.WriteItem) (err error) {
+// updateBatch changes the documents of a batch, except those that still have the change from an earlier run.
+func (u *migrationUpdate) updateBatch(ctx context.Context, b *engine.Batch) (err error) {
+	kept := make([]*api.Document, len(b.Docs))
+	if u.Kept != "" && !mutant.On(mutant.MigrationRepeatsKept) {
+		ids := make([]string, len(b.Docs))
+		for i := range b.Docs {
+			ids[i] = api.KeptID(u.Kept, b.Docs[i].ID)
+		}
+		if kept, err = b.Tx.GetMany(ctx, u.Records, ids); err != nil {
+			return err
+		}
+	}
+	var items []api.WriteItem
+	paths := api.ChangedPaths(u.Update)
+	for i := range b.Docs {
+		if kept[i] != nil {
+			b.Add("kept", 1)
+			continue
+		}
+		body, err := u.apply(ctx, &b.Docs[i])
+		if err != nil {
+			return err
+		}
+		if body != nil {
+			items = append(items, api.WriteItem{Op: api.OpPut, ID: b.Docs[i].ID, Body: body, Paths: paths})
+		}
+	}
+	b.Add("matched", uint64(len(b.Docs)))
+	return writeChanged(ctx, b, items)
+}
+
+func writeChanged(ctx context.Context, b *engine.Batch, items []api.WriteItem) (err error) {
 	if b.Add("changed", uint64(len(items))); len(items) > 0 {
-		_, err = b.Tx.Write(ctx, collection, items...)
+		_, err = b.Tx.Write(ctx, b.Collection, items...)
 	}
 	return err
 }
@@ -161,7 +192,7 @@ func runReshape(ctx context.Context, j *engine.Job) error {
 	}
 	expansions := hook.NewCache(api.PolicyExpansion, expand.Parse)
 	return j.Visit(ctx, engine.Visit{Collection: name, Batch: func(ctx context.Context, b *engine.Batch) error {
-		_, c, e := j.Engine().LookupCollection(ctx, name)
+		_, c, e := j.Engine().LookupCollection(ctx, b.Collection)
 		if e != nil {
 			return e
 		}
@@ -175,6 +206,6 @@ func runReshape(ctx context.Context, j *engine.Job) error {
 				items = append(items, api.WriteItem{Op: api.OpPut, ID: d.ID, Body: d.Body, Paths: api.UnknownPaths})
 			}
 		}
-		return writeChanged(ctx, b, name, items)
+		return writeChanged(ctx, b, items)
 	}})
 }

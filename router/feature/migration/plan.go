@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
@@ -31,6 +34,9 @@ type trial struct {
 	*api.StepEffect
 	update    *migrationUpdate
 	expansion *expand.Expansion
+	index     *index.Index
+	kept      map[string]bool // the records of the documents that the update omits
+	constraints
 	// collection is the descriptor while the step runs, and hooks are those of its policies.
 	collection *placement.Collection
 	hooks      hook.Chain
@@ -53,7 +59,8 @@ func planSteps(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest
 	case len(req.Steps) > maxPlannedSteps || req.Samples > api.MaxPlanSamples:
 		return nil, api.Refuse(api.CodeTooManyItems, "%s: a plan has at most %d steps and %d samples", name, maxPlannedSteps, api.MaxPlanSamples)
 	}
-	reply, trials := &api.PlanStepsReply{Effects: make([]api.StepEffect, len(req.Steps))}, make([]trial, len(req.Steps))
+	reply := &api.PlanStepsReply{Effects: make([]api.StepEffect, len(req.Steps)), Constraints: true, Hooked: v.IsHooked(name)}
+	trials := make([]trial, len(req.Steps))
 	for i := range trials {
 		trials[i].StepEffect = &reply.Effects[i]
 		if err := parseTrial(ctx, s, v, name, &req.Steps[i], &trials[i]); err != nil {
@@ -72,25 +79,73 @@ func planSteps(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest
 	if !ok {
 		return nil, placement.NotFound(v, name)
 	}
-	describeTrials(s.Engine(), c, req.Steps, trials)
-	started, room := time.Now(), planSampleBytes
-	for d, err := range s.Documents(ctx, api.FindRequest{Collection: name, After: req.After, ByID: true, Limit: planDocs}) {
-		for i := 0; i < len(trials) && err == nil; i++ {
-			var sample *api.StepSample
-			sample, err = trials[i].try(ctx, d, s.Engine().Limits(v), uint64(req.Samples))
-			if sample != nil && room > 0 {
-				trials[i].Samples, room = append(trials[i].Samples, *sample), room-len(sample.ID+sample.Before+sample.After+sample.Error)
-			}
+	if e := checkCatalog(v, c, req.Steps, trials); e != nil {
+		return nil, e
+	}
+	catalog := newPlannedCatalog(c)
+	for i := range trials {
+		catalog.describe(v, &req.Steps[i], trials, i)
+		trials[i].hooks = s.Engine().HooksFrom(engine.StageDerive).For(trials[i].collection, hook.User)
+		if err := trials[i].loadKept(ctx, s); err != nil {
+			return nil, err
 		}
+	}
+	if err := tryPage(ctx, s, req, trials, reply); err != nil {
+		return nil, s.Engine().ToReadError(err, router.Subject{Collection: name})
+	}
+	return reply, nil
+}
+
+func (t *trial) loadKept(ctx context.Context, s *engine.Session) error {
+	if t.update == nil || t.update.Kept == "" {
+		return nil
+	}
+	t.kept = map[string]bool{}
+	for d, err := range s.Backend().Scan(ctx, api.ScanRequest{Collection: t.update.Records, Prefix: t.update.Kept, NoBody: true}) {
 		if err != nil {
-			return nil, s.Engine().ToReadError(err, router.Subject{Collection: name})
+			return err
 		}
-		if reply.Examined++; reply.Examined == planDocs || time.Since(started) > planTime {
+		t.kept[d.ID] = true
+	}
+	return nil
+}
+
+// tryPage tries the steps on the documents after req.After.
+func tryPage(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest, trials []trial, reply *api.PlanStepsReply) error {
+	limits := s.Engine().Limits(s.Engine().Opts.Placement.View())
+	started, room, values := time.Now(), planSampleBytes, 0
+	for d, err := range s.Documents(ctx, api.FindRequest{Collection: req.Collection, After: req.After, ByID: true, Limit: planDocs}) {
+		if err != nil {
+			return err
+		}
+		for i := range trials {
+			t, old := &trials[i], doc.Raw(d.Body)
+			sample, err := t.try(ctx, d, limits, uint64(req.Samples))
+			if err != nil {
+				return err
+			}
+			if sample != nil && room > 0 {
+				t.Samples = append(t.Samples, *sample)
+				room -= len(sample.ID + sample.Before + sample.After + sample.Error)
+			}
+			t.countDependents(old, d.Body)
+			if req.Steps[i].Kind == api.PolicyReferences {
+				old = nil
+			}
+			values += t.noteValues(d) + t.noteLinks(d.ID, old, d.Body)
+		}
+		reply.Examined++
+		if reply.Examined == planDocs || values >= planValues || time.Since(started) > planTime {
 			reply.Next = d.ID
 			break
 		}
 	}
-	return reply, nil
+	for i := range trials {
+		if err := trials[i].checkLinks(ctx, s, uint64(req.Samples)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func parseTrial(ctx context.Context, s *engine.Session, v *placement.View, collection string, step *api.PlannedStep, t *trial) (err error) {
@@ -109,8 +164,13 @@ func parseTrial(ctx context.Context, s *engine.Session, v *placement.View, colle
 		}
 	case step.Kind == api.StepIndex:
 		var x api.IndexInfo
-		x, err = engine.CheckIndex(api.IndexInfo{Spec: step.Index}, v.Level)
+		x, err = engine.CheckIndex(engine.WithDefaultCollation(api.IndexInfo{Spec: step.Index}, v.DefaultCollation(collection)), v.Level)
 		t.Index = x.Spec.Name
+		if err == nil {
+			t.index, err = index.New(&x.Spec)
+		}
+	case step.Kind == api.PolicyReferences:
+		t.references, err = reference.Decode(step.Body)
 	case step.Kind != api.PolicySchema:
 		err = errors.New("this server does not know the kind of step (upgrade it)")
 	default:
@@ -121,37 +181,14 @@ func parseTrial(ctx context.Context, s *engine.Session, v *placement.View, colle
 	return err
 }
 
-// describeTrials gives each step the policies that it will find. A schema step has only its own, and the collation.
-func describeTrials(r *engine.Engine, c *placement.Collection, steps []api.PlannedStep, trials []trial) {
-	policies := map[string][]byte{}
-	for _, kind := range []string{api.PolicyExpansion, api.PolicySchema, api.PolicyCollation} {
-		if p := c.Policy(kind); p != nil {
-			policies[kind] = p.Body
-		}
-	}
-	for i, step := range steps {
-		// An unused ID, because the hooks cache one compiled policy for each.
-		t, during := &trials[i], &placement.Collection{ID: ^placement.CollectionID(i), Name: c.Name}
-		if step.Kind == api.PolicyExpansion || step.Kind == api.PolicySchema {
-			policies[step.Kind] = step.Body
-		}
-		for kind, body := range policies {
-			if len(body) > 0 && (step.Kind != api.PolicySchema || kind != api.PolicyExpansion) {
-				during.Policies = append(during.Policies, api.Policy{Kind: kind, Body: body})
-			}
-		}
-		if t.collection, t.hooks = during, r.HooksFrom(engine.StageDerive).For(during, hook.User); t.expansion != nil && t.expansion.Keep != api.KeepBoth {
-			delete(policies, api.PolicyExpansion)
-		}
-	}
-}
-
 // try counts the effect of the step on a document, and gives the document its result. It returns a sample
 // for the first changes and failures.
 func (t *trial) try(ctx context.Context, d *api.Document, limits doc.Limits, samples uint64) (*api.StepSample, error) {
 	change := hook.Change{Collection: t.collection, ID: d.ID, Old: d.Body, New: d.Body}
 	var err error
 	switch {
+	case t.kept != nil && t.kept[api.KeptID(t.update.Kept, d.ID)]:
+		return nil, nil
 	case t.update != nil:
 		var matches bool
 		if matches, err = engine.MatchDocument(ctx, t.update.filter, t.collection.Name, d); err == nil && !matches {
@@ -160,6 +197,13 @@ func (t *trial) try(ctx context.Context, d *api.Document, limits doc.Limits, sam
 		if err == nil {
 			change.New, err = t.update.apply(ctx, d)
 		}
+	case t.index != nil:
+		if why := t.index.Misfit(d.ID, d.Body); why != "" {
+			return t.fail(d.ID, api.Refuse(api.CodeBadIndex, "%s", why), samples), nil
+		}
+		return nil, nil
+	case t.expansion == nil && len(t.references) > 0:
+		return nil, nil
 	case t.expansion == nil:
 		change.Old, change.New = nil, expand.Unmarked(d.Body) // a schema checks an insert at every validation level
 	case !t.expansion.Pending(d.Body):
@@ -174,10 +218,7 @@ func (t *trial) try(ctx context.Context, d *api.Document, limits doc.Limits, sam
 	}
 	switch {
 	case rejection != nil:
-		if t.Failed++; t.Failed > samples {
-			return nil, nil
-		}
-		return &api.StepSample{ID: doc.FormatID(d.ID), Error: audit.Clean(rejection.Message, sampleBytes)}, nil
+		return t.fail(d.ID, rejection, samples), nil
 	case err != nil || change.Old == nil || change.New == nil || change.New.Equal(d.Body):
 		return nil, err
 	}
@@ -189,6 +230,29 @@ func (t *trial) try(ctx context.Context, d *api.Document, limits doc.Limits, sam
 		return nil, nil
 	}
 	return &api.StepSample{ID: doc.FormatID(d.ID), Before: differingFields(change.Old, change.New), After: differingFields(change.New, change.Old)}, nil
+}
+
+// fail counts a document at which the step would stop, and returns a sample for the first ones.
+func (t *trial) fail(id string, cause *api.Error, samples uint64) *api.StepSample {
+	t.Failed++
+	t.Code = cmp.Or(t.Code, cause.Code)
+	if t.Failed > samples {
+		return nil
+	}
+	return &api.StepSample{ID: doc.FormatID(id), Error: audit.Clean(cause.Message, sampleBytes)}
+}
+
+// countDependents counts a document that loses or keeps the fields of the step's dependents.
+func (t *trial) countDependents(old, next doc.Raw) {
+	for i := range t.Dependents {
+		d := &t.Dependents[i]
+		exposed := d.What == policyWhat && slices.Contains(t.copied, d.Field) && !next.Equal(old) // also if it stays
+		if hasField(next, d.Field) && !exposed {
+			d.Left++
+		} else if hasField(old, d.Field) {
+			d.Lost++
+		}
+	}
 }
 
 // differingFields returns the top-level fields of a document that another one lacks or has with another

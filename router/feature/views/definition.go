@@ -13,7 +13,6 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
-	"github.com/impossibledb/idb/router/engine/feed"
 	"github.com/impossibledb/idb/router/engine/follow"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -37,6 +36,16 @@ type Definition struct {
 	// NeedsBytes says that it was not, and may compare strings, so its source cannot have a default collation.
 	// A definition from 0.3.0 has neither field.
 	NeedsBytes bool `json:"needsBytes,omitempty"`
+	// Renamed is the name to which the source was renamed, while no collection has the name On. It needs cluster level 5.
+	Renamed string `json:"renamed,omitempty"`
+}
+
+// Source returns the name of the collection that the view follows now.
+func (d *Definition) Source(v *placement.View) string {
+	if _, exists := v.Collection(d.On); exists || d.Renamed == "" {
+		return d.On
+	}
+	return d.Renamed
 }
 
 // setUser makes the view run with a session's permissions.
@@ -114,6 +123,9 @@ func materialize(ctx context.Context, s *engine.Session, req *api.AlterRequest) 
 		d.Simple = simple
 		d.NeedsBytes = !simple && comparesText(view.Pipeline)
 	}
+	if d.On != view.On {
+		d.Renamed = ""
+	}
 	d.On, d.Pipeline = view.On, view.Pipeline
 	d.setUser(ctx, s)
 	if _, e := sourceOf(s.Engine(), v, req.Name, &d); e != nil {
@@ -137,6 +149,9 @@ func checkMaterializedPolicy(ctx context.Context, s *engine.Session, v *placemen
 	if err := engine.DecodeArgs(body, &d); len(body) == 0 || err != nil || d.Pipeline.Kind() != doc.KindArray || router.CheckName(d.On) != nil {
 		return api.Refuse(api.CodeBadPolicy, "%s: the definition of a materialized view is invalid, or cannot be removed (use idb view create and idb view drop)", name)
 	}
+	if d.Renamed != "" && v.Level < placement.Level5 {
+		return api.Refuse(api.CodeUnsupported, "%s: a materialized view whose source was renamed needs cluster level 5 (idb cluster finalize)", name)
+	}
 	if _, err := pipeline.ParseIncremental(d.Pipeline); err != nil {
 		return pipeline.APIError(ctx, name, err)
 	}
@@ -157,28 +172,30 @@ func checkMaterializedPolicy(ctx context.Context, s *engine.Session, v *placemen
 
 // sourceOf returns the collection that a view follows, or why the view cannot be maintained at present.
 func sourceOf(r *engine.Engine, v *placement.View, name string, d *Definition) (*placement.Collection, *api.Error) {
-	if scope := r.Auth.ScopeOf(d.principal()); !scope.Has(api.RightRead, d.On) {
-		return nil, auth.Denial(d.User, api.RightRead, d.On)
+	on := d.Source(v)
+	if scope := r.Auth.ScopeOf(d.principal()); !scope.Has(api.RightRead, on) {
+		return nil, auth.Denial(d.User, api.RightRead, on)
 	}
-	source, exists := v.Collection(d.On)
+	source, exists := v.Collection(on)
 	switch {
-	case engine.IsSystem(d.On) || !exists && v.ViewNamed(d.On) != nil:
+	case engine.IsSystem(on) || !exists && v.ViewNamed(on) != nil:
 		return nil, api.Refuse(api.CodeBadCollection, "%s: the source of a materialized view cannot be a system collection or an ordinary view", name)
 	case !exists:
-		return nil, placement.NotFound(v, d.On)
+		return nil, placement.NotFound(v, on)
 	case d.NeedsBytes && source.Policy(api.PolicyCollation) != nil:
 		return nil, api.Refuse(api.CodeBadRequest, "%s: the pipeline may compare strings, which a materialized view "+
 			"does by their bytes, and %s has a default collation "+
-			`(give the view the collation {"locale":"simple"} to accept that)`, name, d.On)
+			`(give the view the collation {"locale":"simple"} to accept that)`, name, on)
 	}
-	if e := router.RejectVault(v, d.On, "materialized views"); e != nil {
+	if e := router.RejectVault(v, on, "materialized views"); e != nil {
 		return nil, e
 	}
 	for c, depth := source, 1; exists; depth++ {
 		if c.Name == name || depth > engine.MaxViews {
 			return nil, api.Refuse(api.CodeBadCollection, "%s: the view depends on itself, or on more than %d views", name, engine.MaxViews)
 		}
-		c, exists = v.Collection(DefinitionOf(c).On)
+		next := DefinitionOf(c)
+		c, exists = v.Collection(next.Source(v))
 	}
 	return source, nil
 }
@@ -255,12 +272,14 @@ func describeView(ctx context.Context, s *engine.Session, name string, now hlc.T
 	if err != nil {
 		return info, err
 	}
-	info = api.MaterializedView{View: api.View{Name: name, On: d.On, Pipeline: d.Pipeline}, User: d.User, State: api.ViewBuilding, Time: checkpoint.Time}
+	info = api.MaterializedView{View: api.View{Name: name, On: d.Source(v), Pipeline: d.Pipeline}, User: d.User, State: api.ViewBuilding, Time: checkpoint.Time}
 	if d.Simple {
 		info.View.Collation = collation.Simple
 	}
 	source, blocked := sourceOf(s.Engine(), v, name, &d)
 	switch {
+	case v.Level >= placement.Level5 && renamedSource(v, &d) != d.Renamed: // a renameJob is about to rebuild it
+		return info, nil
 	case blocked != nil:
 		info.State, info.Error = api.ViewFailed, blocked.Message
 		return info, nil
@@ -268,17 +287,12 @@ func describeView(ctx context.Context, s *engine.Session, name string, now hlc.T
 		return info, nil
 	case checkpoint.Error != "":
 		info.State, info.Error = api.ViewFailed, checkpoint.Error
-		if s.Require(api.RightRead, d.On) != nil {
-			info.Error = "the details require the read permission on " + d.On
+		if s.Require(api.RightRead, source.Name) != nil {
+			info.Error = "the details require the read permission on " + source.Name
 		}
 		return info, nil
 	}
-	node := s.Engine().NewSession(nil)
-	read := func(ctx context.Context, req api.WatchRequest) (*feed.Page, error) {
-		req.Collection = d.On
-		page, err := engine.RetryRead(ctx, func() (*feed.Page, *api.Error) { return node.WatchByID(ctx, &req, 0) })
-		return &page, err
-	}
+	read := readerOf(s.Engine().NewSession(nil), source)
 	reached, lag, err := follow.Lag(ctx, read, checkpoint.position(), s.Engine().Opts.Clock)
 	if router.CodeOf(err) == api.CodeHistoryExpired {
 		return info, nil // the job rebuilds it

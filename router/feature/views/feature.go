@@ -24,7 +24,7 @@ func Feature() engine.Feature {
 }
 
 func start(e *engine.Engine) engine.Parts {
-	list := func(v *placement.View) []jobs.Job { return viewJobs(e, v) }
+	list := func(v *placement.View) []jobs.Job { return append(viewJobs(e, v), renameJobs(e, v)...) }
 	return engine.Parts{
 		Operations: []engine.Operation{engine.Serve(api.KindViews, engine.Ordinary, describeViews)},
 		Alters:     map[api.AlterAction]engine.AlterFunc{api.AlterMaterialize: materialize, api.AlterRebuildView: materialize},
@@ -37,7 +37,8 @@ func start(e *engine.Engine) engine.Parts {
 
 func sources(v *placement.View) (names []string) {
 	for c := range v.Collections.Materialized() {
-		names = append(names, DefinitionOf(c).On)
+		d := DefinitionOf(c)
+		names = append(names, d.Source(v))
 	}
 	return names
 }

@@ -54,6 +54,8 @@ type viewCheckpoint struct {
 	Time   uint64 `json:"time"`  // the view has all changes up to it
 	Token  []byte `json:"token"` // where the feed goes on; empty: after Time
 	Error  string `json:"error"` // why it cannot go on with this basis
+
+	Failure viewFailure `json:"failure"` // with Error
 }
 
 func (c *viewCheckpoint) position() follow.Position {
@@ -82,6 +84,7 @@ type viewJob struct {
 	e           *engine.Engine
 	name, basis string
 	definition  Definition
+	released    bool // the lease has ended since the last failure
 }
 
 // Blocked returns the views that have no job, because their source or a permission is missing.
@@ -139,17 +142,27 @@ func (j *viewJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bo
 		return nil, false, err
 	}
 	built := w.checkpoint.Basis == j.basis
+	part := "materialized view " + j.name
 	if built && w.checkpoint.Error != "" {
-		_ = j.lease(source).Place(ctx, source.ID, 0, 0) // a rebuild needs no history; after an error the lease expires
-		run.Halted("materialized view " + j.name)
-		run.Wait(api.JobIdle, time.Hour) // a rebuild restarts the job
-		return nil, false, nil
+		if !j.released {
+			_ = j.lease(source).Place(ctx, source.ID, 0, 0) // a rebuild needs no history; after an error the lease expires
+			j.released = true
+		}
+		run.Halted(part)
+		if corrected, err := j.mayBeCorrected(ctx, source, w.checkpoint.Failure); !corrected {
+			run.Wait(api.JobIdle, recoveryPoll)
+			return nil, false, err
+		}
+		built = false
 	}
+	var began hlc.Timestamp // of the build
 	if built {
+		run.Succeeded(part)
 		err = j.follow(ctx, run, w, source)
 	}
 	if !built || router.CodeOf(err) == api.CodeHistoryExpired {
-		err = j.build(ctx, run, view, source)
+		began = j.e.Opts.Clock.Now()
+		err = j.build(ctx, run, w, source)
 	}
 	if err == nil || ctx.Err() != nil {
 		return nil, false, err
@@ -161,6 +174,8 @@ func (j *viewJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bo
 	w.reset()
 	failed := w.checkpoint
 	failed.Basis, failed.Error = j.basis, audit.Clean(failure.Message, 2000)
+	failed.Failure = j.newFailure(w.failedOn, began)
+	j.released = false
 	return nil, false, w.commit(ctx, failed)
 }
 
@@ -193,9 +208,9 @@ func (j *viewJob) open(ctx context.Context, view *placement.Collection) (w *view
 	return w, err
 }
 
-// build computes the view in a temporary collection, which then takes its place.
-func (j *viewJob) build(ctx context.Context, run *jobs.Run, view, source *placement.Collection) error {
-	node := j.e.NewSession(nil)
+// build computes the view in a temporary collection, which then takes the place of the old writer's.
+func (j *viewJob) build(ctx context.Context, run *jobs.Run, old *viewWriter, source *placement.Collection) error {
+	node, view := j.e.NewSession(nil), old.view
 	staged, err := node.StageUnchecked(ctx, j.name)
 	if err != nil {
 		return err
@@ -222,6 +237,7 @@ func (j *viewJob) build(ctx context.Context, run *jobs.Run, view, source *placem
 			err = w.add(ctx, nil, &d, next)
 		}
 		if err != nil {
+			old.failedOn = w.failedOn
 			return err
 		}
 		if run.Advance(1); run.Done()%engine.VisitDocs == 0 {

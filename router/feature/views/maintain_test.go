@@ -134,7 +134,8 @@ func TestFailedViewReleasesItsLease(t *testing.T) {
 	view, source, _ := job.current()
 	w, err := job.open(t.Context(), view)
 	if err == nil {
-		err = w.commit(t.Context(), viewCheckpoint{Basis: job.basis, Error: "a division by zero"})
+		lasting := viewFailure{Since: 1, NotBefore: 1 << 62}
+		err = w.commit(t.Context(), viewCheckpoint{Basis: job.basis, Error: "a division by zero", Failure: lasting})
 	}
 	if err == nil {
 		err = job.lease(source).Place(t.Context(), source.ID, uint64(c.engines[0].Opts.Clock.Now()), viewLeaseSeconds)

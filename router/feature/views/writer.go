@@ -37,6 +37,8 @@ type viewWriter struct {
 	storedAt   uint64         // the timestamp of its version; 0: there is none
 	born       uint64         // the age of all its transactions
 
+	failedOn *api.Document // the version of a source document on which the pipeline has failed; may be nil
+
 	// The batch that the next commit writes.
 	rows   map[string]*rowChange   // by ID
 	groups map[string]*groupChange // by the ID of the group's state
@@ -90,18 +92,18 @@ func (w *viewWriter) add(ctx context.Context, before, after *api.Document, at vi
 	old, oldErr := w.evaluate(ctx, after.ID, before)
 	now, err := w.evaluate(ctx, after.ID, after)
 	if err := cmp.Or(oldErr, err); err != nil || bytes.Equal(old, now) {
-		return documentError(ctx, after.ID, err)
+		return w.documentError(ctx, after, err)
 	}
 	if w.stages.Group == nil {
 		if err := w.makeRoom(ctx, len(now)+len(after.ID), at); err != nil {
 			return err
 		}
-		return documentError(ctx, after.ID, w.setRow(old, now))
+		return w.documentError(ctx, after, w.setRow(old, now))
 	}
 	if err := w.makeRoom(ctx, groupRowBytes, at); err != nil {
 		return err
 	}
-	return documentError(ctx, after.ID, cmp.Or(w.addToGroup(old, true), w.addToGroup(now, false)))
+	return w.documentError(ctx, after, cmp.Or(w.addToGroup(old, true), w.addToGroup(now, false)))
 }
 
 // groupRowBytes is about how much memory a change of a group takes, besides its _id.
@@ -123,11 +125,12 @@ func (w *viewWriter) evaluate(ctx context.Context, id string, d *api.Document) (
 	return w.stages.Before.Run(ctx, doc.AppendForeign(nil, id, d.Body))
 }
 
-func documentError(ctx context.Context, id string, err error) error {
+func (w *viewWriter) documentError(ctx context.Context, d *api.Document, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	return api.Refuse(api.CodeQueryFailed, "the source document %s: %v", doc.FormatID(id), err)
+	w.failedOn = d
+	return api.Refuse(api.CodeQueryFailed, "the source document %s: %v", doc.FormatID(d.ID), err)
 }
 
 func (w *viewWriter) addToGroup(d doc.Raw, remove bool) error {
@@ -138,8 +141,8 @@ func (w *viewWriter) addToGroup(d doc.Raw, remove bool) error {
 	if err != nil {
 		return err
 	}
-	if id, err := doc.IDOf(row.ID); err != nil || id == "" {
-		return fmt.Errorf(`the _id of its group is empty, an array or longer than %d bytes (group by an object, such as {"name": "$name"})`, api.MaxIDBytes)
+	if _, err := doc.StoredID(row.ID); err != nil {
+		return fmt.Errorf(`the _id of its group is an array, or longer than %d bytes (group by an object, such as {"name": "$name"})`, api.MaxIDBytes)
 	}
 	id := fmt.Sprintf("%.16x", sha256.Sum256([]byte(row.Key)))
 	change := cmp.Or(w.groups[id], new(groupChange))

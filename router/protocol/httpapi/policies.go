@@ -33,6 +33,15 @@ func describePolicy(d *api.Descriptor) (*policyInfo, error) {
 }
 
 func getPolicy(ctx context.Context, c *call, in *inCollection) (*policyInfo, error) {
+	d, err := c.policiesOf(ctx, in)
+	if err != nil {
+		return nil, err
+	}
+	return describePolicy(d)
+}
+
+// policiesOf describes a collection with its policies.
+func (c *call) policiesOf(ctx context.Context, in *inCollection) (*api.Descriptor, error) {
 	name := string(in.Collection)
 	reply, e := c.session.Describe(ctx, &api.DescribeRequest{Name: name, Policies: true})
 	switch {
@@ -41,7 +50,7 @@ func getPolicy(ctx context.Context, c *call, in *inCollection) (*policyInfo, err
 	case reply.Descriptors[0].Redacted:
 		return nil, auth.Denial(c.server.o.Engine.Auth.ScopeOf(c.session.Principal()).User(), api.RightRead, name)
 	}
-	return describePolicy(&reply.Descriptors[0])
+	return &reply.Descriptors[0], nil
 }
 
 type setPolicyRequest struct {

@@ -29,6 +29,7 @@ func routes() []*route {
 	return slices.Concat(
 		documentRoutes(), queryRoutes(), writeRoutes(), collectionRoutes(), indexRoutes(), indexingRoutes(), changeRoutes(),
 		streamRoutes(), viewRoutes(), consumerRoutes(), erasureRoutes(), linkRoutes(), policyRoutes(), insightRoutes(), pluginRoutes(),
+		schemaRoutes(), branchRoutes(), migrationRoutes(),
 		[]*route{
 			rawEndpoint("GET /v1/openapi.json", "getOpenAPI", "This document", jsonType, serveOpenAPI).public(),
 		},

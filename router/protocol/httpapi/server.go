@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/router"
@@ -27,6 +28,8 @@ type Options struct {
 	Gate   *web.Gate
 	// Native serves the connections of /v1/native.
 	Native *wire.Server
+	// Connect returns a client for the user that a context names.
+	Connect func(context.Context) (*client.DB, error)
 	// Origins are the web origins whose pages may call the API, or "*" for all. Empty: only the node's own.
 	Origins []string
 	// KnownHost reports whether a host name is that of a node's HTTP port.

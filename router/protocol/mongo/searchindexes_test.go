@@ -37,12 +37,15 @@ func TestSearchIndexCommands(t *testing.T) {
 		{`"dropIndexes":"c","index":"*"`, `"nIndexesWas":1`},
 		{search, `[{"_id":2,"s":0.5}]`},
 		{`"insert":"c","documents":[{"_id":3,"v":[1,2]}]`, `"code":121`},
-		{`"updateSearchIndex":"c","name":"v",` + definition("2", "cosine"), `"ok":1`},
-		{list, `"status":"FAILED"`},
+		{`"updateSearchIndex":"c","name":"v",` + definition("2", "cosine"), `v has 1 dimensions, not 2`},
+		{search, `[{"_id":2,"s":0.5}]`},
 		{`"updateSearchIndex":"c","name":"v",` + definition("1", "dotProduct"), `"ok":1`},
 		{search, `[{"_id":2,"s":3.5}]`},
 		{`"dropSearchIndex":"c","name":"other"`, `"code":27`},
 		{list, `"similarity":"dotProduct"`},
+		{`"dropSearchIndex":"c","name":"v"`, `"ok":1`},
+		{create(definition("2", "cosine")), `"name":"v"`},
+		{list, `"status":"FAILED"`},
 	} {
 		if got := k.ask(`{` + step[0] + `,"$db":"d"}`); !strings.Contains(got, step[1]) {
 			t.Errorf("%s:\n got %s\nwant %s", step[0], got, step[1])

@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/jsonschema"
 	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/router/catalog"
 )
@@ -29,7 +30,12 @@ func (c *call) schemaBody(body doc.Raw) (doc.Raw, error) {
 			body = catalog.WithOption(body, name, c.get(name))
 		}
 	}
-	if _, native := doc.Field(body, validator.FieldJSONSchema); native && !c.has(validator.FieldValidator) {
+	_, native := doc.Field(body, validator.FieldJSONSchema)
+	_, paths := doc.Field(body, jsonschema.FieldPaths)
+	switch {
+	case c.has(validator.FieldValidator):
+		return jsonschema.WithPaths(validator.MongoOptions(body)), nil
+	case native || paths:
 		return body, nil
 	}
 	return validator.MongoOptions(body), nil

@@ -218,6 +218,7 @@ class CollectionInfo:
     unique: bool = False
     audited: int = 0
     hash_name: str = ""
+    derives: bool = False
 
 
 @dataclasses.dataclass(slots=True)
@@ -302,6 +303,7 @@ class DescribeRequest:
     policy_history: bool = False
     at_time: int = 0
     dropped: bool = False
+    named_at: int = 0
 
 
 @dataclasses.dataclass(slots=True)
@@ -1276,7 +1278,7 @@ LAYOUTS: dict[type[Any], str] = {
     CallRequest: "string document RequestID string? id?",
     CatalogChange: "uint64 uint32 CollectionInfo Settings string? bool?",
     Claims: "[]string uint64 bytes?",
-    CollectionInfo: "uint32 string CollectionOptions uint64 bool bool uint32 string?",
+    CollectionInfo: "uint32 string CollectionOptions uint64 bool bool uint32 string? bool?",
     CollectionOptions: "string uint64 uint32 []Unique uint8? uint64? uint64?",
     CollectionRequest: "string",
     CommitReply: "uint64 bool uint64 Cost",
@@ -1286,7 +1288,7 @@ LAYOUTS: dict[type[Any], str] = {
     CreateCollectionRequest: "string CollectionOptions RequestID bool",
     Credentials: "bytes uint32 bytes bytes",
     DescribeReply: "[]Descriptor",
-    DescribeRequest: "string bool bool? bool? uint64? bool?",
+    DescribeRequest: "string bool bool? bool? uint64? bool? uint64?",
     Descriptor: "CollectionInfo uint64 []IndexInfo *View bool []Policy? []Policy? uint64? uint64?",
     DirectoryEntry: "string bool string string string uint32 string []string",
     Document: "id uint64 uint64 uint64 bool document bytes?",

@@ -9,6 +9,6 @@
 //	reported  something is left out, and the operation's output names the feature
 //
 // testdata/known-failures.txt lists the other cells, and may only shrink. testdata/released.txt has the cells
-// that work in the latest release, which must not become rejections. make golden writes the results to
-// docs/compatibility.md.
+// that work in the latest release, which must not become rejections, unless testdata/corrected.txt names the wrong
+// result that the release gave. make golden writes the results to docs/compatibility.md.
 package matrix

@@ -254,9 +254,11 @@ func TestFailedStepResumes(t *testing.T) {
 	}
 	before := f.contents()
 	f.fails(f.up(files), api.CodeUpdateFailed, "599")
+	f.unchanged(before)
+	f.fails(f.upUnchecked(files), api.CodeUpdateFailed, "599")
 	f.must(f.m.Down(f.ctx))
 	f.unchanged(before)
-	f.fails(f.up(files), api.CodeUpdateFailed, "599")
+	f.fails(f.upUnchecked(files), api.CodeUpdateFailed, "599")
 	f.states(files, "failed")
 	f.fails(f.m.Accept(f.ctx, f.files(strings.Replace(increment, "1", "2", 1))[0], false), api.CodeMigrationConflict, "partly applied")
 	f.must(f.users.Update(f.ctx, "599", client.Set("n", 0)))
@@ -271,7 +273,8 @@ func TestFailedStepResumes(t *testing.T) {
 	f.count(f.users, `{"n":0}`, 599)
 
 	files = f.files(`- createIndex: {collection: "@.users", fields: [n], unique: true}` + "\n" + increment)
-	f.fails(f.up(files), api.CodeDuplicateValue, "1_m, step 1")
+	f.must(nil, f.m.Accept(f.ctx, files[0], true)) // forgets the kept document
+	f.fails(f.upUnchecked(files), api.CodeDuplicateValue, "1_m, step 1")
 	f.must(nil, f.m.Accept(f.ctx, files[0], true))
 	f.must(nil, f.up(files))
 }

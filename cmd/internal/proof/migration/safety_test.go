@@ -15,6 +15,11 @@ func TestDownStopsAtARejectedDocument(t *testing.T) {
 	f := newFixture(t, 3)
 	files := f.files(`- setSchema: {collection: "@.users", validator: {n: {$gt: 0}}}` + "\n" + increment)
 	f.must(nil, f.up(files))
+	f.must(f.m.Down(f.ctx)) // the earlier versions were stored under this schema
+	f.count(f.users, `{"n":0}`, 3)
+
+	f.must(nil, f.up(files))
+	f.must(f.users.SetSchema(f.ctx, client.Schema{Validator: client.D{"n": 1}}))
 	_, err := f.m.Down(f.ctx)
 	f.fails(err, api.CodeWriteRejected, "step 2")
 	f.fails(f.up(files), api.CodeMigrationConflict, "partly undone")
@@ -27,7 +32,7 @@ func TestDownStopsAtARejectedDocument(t *testing.T) {
 func TestDownOfAPartialStepWithoutHistory(t *testing.T) {
 	f := newFixture(t, 1)
 	f.must(f.users.Put(f.ctx, "0", client.D{"n": "text"}))
-	f.fails(f.up(f.files(increment)), api.CodeUpdateFailed, "step 1")
+	f.fails(f.upUnchecked(f.files(increment)), api.CodeUpdateFailed, "step 1")
 	f.must(nil, f.db.DropCollection(f.ctx, f.users.Name())) // as a restore creates it again
 	f.must(f.users.Put(f.ctx, "0", client.D{"n": "text"}))
 	_, err := f.m.Down(f.ctx)

@@ -181,6 +181,9 @@ var (
 	vectorsExact    = catcher{ring: "unit", pkg: "router/engine", run: "^TestVectorSearchIsExact$", seconds: 20}
 	columnIndexes   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFromIndex$", seconds: 10}
 	jobGoesOn       = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobGoesOn$", seconds: 30}
+	otherCollation  = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestOtherCollationFindsEqualStrings$", seconds: 30}
+	undoAll         = catcher{ring: "unit", pkg: "cmd/internal/proof/migration", run: "^TestUndoRestoresEverything$", seconds: 120}
+	keptDocuments   = catcher{ring: "unit", pkg: "cmd/internal/proof/migration", run: "^TestUpNeverChangesADocumentTwice$", seconds: 30}
 	branchSnapshot  = catcher{ring: "unit", pkg: "router/feature", run: "^TestBranch$", seconds: 30}
 	staleRunner     = catcher{ring: "unit", pkg: "router/engine", run: "^TestStaleRunnerCommitsNothing$", seconds: 30}
 	migrationAgain  = catcher{ring: "unit", pkg: "router/feature", run: "^TestMigrationReceipt$", seconds: 30}
@@ -278,7 +281,7 @@ var table = []row{
 	{mutant.DistinctSkipsNull, "after a document without the field, distinct skips those with null", smallFinds, `distinct .* differs`, 1},
 	{mutant.WindowIncomplete, "a scan keeps the matches of a window that it has given up", windows, `documents, want`, 1},
 	{mutant.FirstUnmatched, "a scan for the first match of each value skips a value after any entry", firstOfEach, `differs without`, 1},
-	{mutant.PlanOtherOrder, "an index with another collation serves comparisons of strings", plans, `matches and is not found|does not match`, 1},
+	{mutant.PlanOtherOrder, "an index with another collation serves comparisons of strings", otherCollation, `matches and is not found`, 1},
 	{mutant.IDsStale, "Apply does not add new documents to the cached IDs", cachedIDs, `got .*, want`, 1},
 	{mutant.IDsAddedLate, "a reader caches IDs without those that were inserted while it read", cachedIDs, `got .*, want`, 1},
 	{mutant.IDsOutliveMove, "cached IDs lack the documents of a partition that has arrived", cachedIDs, `got .*, want`, 1},
@@ -298,6 +301,9 @@ var table = []row{
 	{mutant.ColumnOfSome, "a sparse or partial index makes columns", columnIndexes, `the sums are`, 3},
 	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobGoesOn, `another order than before`, 3},
 	{mutant.MigrationUnreceipted, "a migration's job that is submitted again ignores its receipt", migrationAgain, `visited 2 times`, 3},
+	{mutant.MigrationRepeatsKept, "an update changes the documents again that its undo has kept", keptDocuments, `documents match`, 1},
+	{mutant.RevertUnordered, "a revert ignores the references and unique values between documents", undoAll, `the revert has skipped`, 1},
+	{mutant.RevertMovesToEnd, "a revert gives a reinserted document a new creation timestamp", undoAll, `after the revert|has skipped`, 1},
 	{mutant.JobUnguarded, "an attempt of a job writes although another one has gone on", jobOvertaken, `the totals are`, 3},
 	{mutant.VisitUnfenced, "a batch of a submitted job commits without validating its checkpoint", staleRunner, `visited 2 times`, 3},
 	{mutant.BranchReadsLatest, "a branch copies current versions, not those of its timestamp", branchSnapshot, `trial.items has`, 3},

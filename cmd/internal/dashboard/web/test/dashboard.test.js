@@ -366,8 +366,7 @@ test('a migration is rehearsed on a branch, and undone', async () => {
   await browser.look(page, 'migrations')
   await act(page, 'Undo')
   await page.getByRole('button', { name: 'Compare' }).click()
-  // The reference remains a difference, because its target was not copied.
-  await page.getByRole('table').filter({ hasText: 'references', hasNotText: 'rank' }).waitFor()
+  await page.getByText('No differences.').waitFor()
   await act(page, 'Drop')
   await page.getByText('No branches').waitFor()
   await page.close()

@@ -1,0 +1,94 @@
+package migrate
+
+import (
+	"context"
+	"slices"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/reference"
+)
+
+// prepareReference notes the reference that a step replaces or drops, and the index that it has to create.
+func (a *attempt) prepareReference(ctx context.Context) error {
+	field := a.Step.text("field")
+	all, err := a.collection().References(ctx)
+	if r := reference.Find(all, field); r != nil {
+		a.Undo.Previous = reference.Encode([]client.Reference{*r})
+	}
+	if err != nil || a.Step.Kind == DropReference {
+		return err
+	}
+	indexes, err := a.collection().Indexes(ctx)
+	serves := func(x client.IndexInfo) bool {
+		spec := x.Wire().Spec
+		plain := spec.Kind == "" && len(spec.Partial)+len(spec.Collation) == 0 && !spec.Hidden && x.Failed == "" && !x.Unbuilt
+		return plain && spec.Fields[0].Path == field && !spec.Fields[0].Hashed
+	}
+	if !slices.ContainsFunc(indexes, serves) {
+		a.Undo.Index = referenceIndex(field)
+	}
+	return err
+}
+
+// referenceIndex is the name of the index that an addReference step creates.
+func referenceIndex(field string) string { return field + "_reference" }
+
+func (a *attempt) addReference(ctx context.Context) error {
+	r := a.Step.reference(a.m.name(a.Step.text("to")))
+	if a.Undo.Index != "" {
+		x := client.Index{Name: a.Undo.Index, Fields: []string{client.IndexFieldName(api.IndexField{Path: r.Field})}}
+		inherited, err := a.collection().DefaultCollation(ctx)
+		if err != nil {
+			return err
+		}
+		if inherited != nil { // a reference compares IDs by their bytes
+			x.Collation = client.D{"locale": "simple"}
+		}
+		spec, err := x.Spec()
+		if err == nil {
+			err = a.createIndex(ctx, api.IndexInfo{Spec: spec})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return a.setReference(ctx, []client.Reference{r})
+}
+
+// undoReference gives the step's field its previous reference, or none.
+func (a *attempt) undoReference(ctx context.Context) error {
+	previous, err := reference.Decode(a.Undo.Previous)
+	if err == nil {
+		err = a.setReference(ctx, previous)
+	}
+	if err == nil && a.Undo.Index != "" {
+		err = a.dropIndex(ctx, a.Undo.Index)
+	}
+	return unless(err, api.CodeCollectionNotFound)
+}
+
+// setReference replaces the reference of the step's field with at most one, and waits for its check.
+func (a *attempt) setReference(ctx context.Context, next []client.Reference) error {
+	policies, err := a.collection().Policies(ctx)
+	if err != nil {
+		return err
+	}
+	change := api.PolicyChange{Kind: api.PolicyReferences, Conditional: true}
+	var all []client.Reference
+	if p := api.FindPolicy(policies, api.PolicyReferences); p != nil {
+		change.IfVersion = p.Version
+		if all, err = reference.Decode(p.Body); err != nil {
+			return err
+		}
+	}
+	all = slices.DeleteFunc(all, func(r client.Reference) bool { return r.Field == a.Step.text("field") })
+	change.Body = reference.Encode(append(all, next...))
+	if _, err := a.alter(ctx, 2, api.AlterRequest{Name: a.name(), Action: api.AlterSetPolicy, Policy: change}); err != nil {
+		return err
+	}
+	if len(next) == 0 || next[0].State == reference.Failed {
+		return nil
+	}
+	return a.collection().AwaitReference(ctx, next[0].Field)
+}

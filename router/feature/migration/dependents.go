@@ -1,0 +1,290 @@
+package migration
+
+import (
+	"bytes"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/fsm/access"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/feature/views"
+)
+
+// fieldChanges is what the text of a step says about its fields.
+type fieldChanges struct {
+	written []string // set or removed
+	gained  []string // set
+	removed []string
+	// moves has the fields that get the value of another one. copied are those of the latter that the access policy protects better.
+	moves  map[string][]string
+	copied []string
+	// pipeline says that it may also write and remove any other field. reads are those that it names.
+	pipeline bool
+	reads    []string
+}
+
+func changesOfUpdate(update doc.Raw) (c fieldChanges) {
+	c.moves = map[string][]string{}
+	if update.Kind() == doc.KindArray {
+		c.pipeline, c.reads = true, appendFields(nil, update)
+		c.noteCopies(update)
+		for stage := update.Iter(); stage.Next(); {
+			for _, name := range []string{"$set", "$addFields", "$project"} {
+				fields, _ := doc.Field(stage.Value(), name)
+				for it := fields.Iter(); it.Next(); {
+					if kind := it.Value().Kind(); name != "$project" || kind == doc.KindString || kind == doc.KindMap {
+						c.gained = append(c.gained, string(it.Key()))
+					}
+				}
+			}
+		}
+		return c
+	}
+	for operator := update.Iter(); operator.Next(); {
+		for it := operator.Value().Iter(); it.Next(); {
+			field := positions.ReplaceAllString(string(it.Key()), "")
+			switch string(operator.Key()) {
+			case "$rename":
+				to, _ := it.Value().Str()
+				c.moves[field] = []string{to}
+				c.gained = append(c.gained, to)
+				c.removed = append(c.removed, field)
+			case "$unset":
+				c.removed = append(c.removed, field)
+			default:
+				c.gained = append(c.gained, field)
+			}
+		}
+	}
+	c.written = slices.Concat(c.gained, c.removed)
+	return c
+}
+
+// positions matches the positional operators of a path.
+var positions = regexp.MustCompile(`\.\$(\[\w*\])?`)
+
+// noteCopies adds the fields that a pipeline sets to the value of another one, in whatever stage.
+func (c *fieldChanges) noteCopies(v doc.Raw) {
+	for it := v.Iter(); it.Next(); {
+		to := string(it.Key())
+		if from := fieldOfReference(it.Value()); from != "" && to != "" && to[0] != '$' && to != from {
+			c.moves[from] = append(c.moves[from], to)
+		}
+		c.noteCopies(it.Value())
+	}
+}
+
+// fieldOfReference returns the field that an expression such as "$a.b" names, or "".
+func fieldOfReference(v doc.Raw) string {
+	text, _ := v.Str()
+	for _, prefix := range []string{"$$ROOT.", "$$CURRENT.", "$"} {
+		if field, ok := strings.CutPrefix(text, prefix); ok && !strings.HasPrefix(field, "$") {
+			return field
+		}
+	}
+	return ""
+}
+
+func changesOfExpansion(body doc.Raw) (c fieldChanges) {
+	var x api.Expansion
+	_ = body.Decode(&x) // it was parsed
+	for it := x.Forward.Iter(); it.Next(); {
+		c.gained = append(c.gained, string(it.Key()))
+	}
+	c.moves = map[string][]string{}
+	for it := x.Reverse.Iter(); it.Next() && x.Keep == api.KeepNew; {
+		c.removed = append(c.removed, string(it.Key()))
+		c.moves[string(it.Key())] = nil // setting the expansion checks the access policy
+	}
+	c.written = slices.Concat(c.gained, c.removed)
+	return c
+}
+
+// dependents lists the parts of a collection's definition, and the views on it, that use a field which a step may remove.
+// later are the indexes that the following steps create.
+func (c *fieldChanges) dependents(v *placement.View, coll *placement.Collection, references []reference.Reference, later []placement.Index) []api.Dependent {
+	var all []api.Dependent
+	add := func(what string, fields ...string) {
+		for _, field := range fields {
+			i := slices.IndexFunc(c.removed, func(removed string) bool { return within(field, removed) })
+			d := api.Dependent{What: what, Field: field}
+			if i >= 0 {
+				_, d.Renamed = c.moves[c.removed[i]]
+			}
+			if (i >= 0 || c.pipeline) && !slices.Contains(all, d) {
+				all = append(all, d)
+			}
+		}
+	}
+	// A schema or a view that also names a new field has been prepared for the step.
+	addText := func(what string, definition doc.Raw) {
+		fields := appendFields(nil, definition)
+		if !slices.ContainsFunc(fields, func(field string) bool { return slices.Contains(c.gained, field) }) {
+			add(what, fields...)
+		}
+	}
+	for _, u := range coll.Options.Unique {
+		add("unique constraint "+u.Name(), u.Fields...)
+	}
+	for _, x := range coll.Indexes {
+		if slices.ContainsFunc(slices.Concat(coll.Indexes, later), func(other placement.Index) bool { return c.succeeds(&other.Spec, &x.Spec) }) {
+			continue
+		}
+		for _, f := range x.Spec.Fields {
+			add(indexWhat(x.Spec.Name), strings.TrimSuffix(f.Path, ".$**"))
+		}
+		add(indexWhat(x.Spec.Name), x.Spec.Include...)
+		add(indexWhat(x.Spec.Name), appendFields(appendFields(nil, x.Spec.Partial), x.Spec.Options)...)
+	}
+	for _, r := range references {
+		add(referenceWhat(r.Field), r.Field)
+	}
+	if p := coll.Policy(api.PolicySchema); p != nil {
+		addText("schema", p.Body)
+	}
+	if p, err := access.Parse(engine.PolicyBody(v, coll.Name, api.PolicyAccess)); err == nil {
+		c.copied = c.exposed(p)
+		for _, field := range c.copied {
+			all = append(all, api.Dependent{What: policyWhat, Field: field, Renamed: true})
+		}
+		add(policyWhat, slices.DeleteFunc(c.unprotected(p), func(field string) bool { return slices.Contains(c.copied, field) })...)
+	}
+	for _, view := range viewsOn(v, coll.Name) {
+		addText(view.what, view.pipeline)
+	}
+	return all
+}
+
+// reader is an ordinary or a materialized view.
+type reader struct {
+	what, name, on string
+	pipeline       doc.Raw
+}
+
+// viewsOn returns the views that read a collection: as their source, in a stage such as $lookup, or through other views.
+func viewsOn(v *placement.View, collection string) (found []reader) {
+	var rest []reader
+	for _, view := range v.Views {
+		rest = append(rest, reader{"view " + view.Name, view.Name, view.On, view.Pipeline})
+	}
+	for view := range v.Collections.Materialized() {
+		d := views.DefinitionOf(view)
+		rest = append(rest, reader{"materialized view " + view.Name, view.Name, d.Source(v), d.Pipeline})
+	}
+	for names := []string{collection}; len(names) > 0; names = names[1:] {
+		name := names[0]
+		local := doc.AppendString(nil, strings.TrimPrefix(name, api.DatabaseOf(name)+"."))
+		rest = slices.DeleteFunc(rest, func(view reader) bool {
+			reads := view.on == name || api.DatabaseOf(view.name) == api.DatabaseOf(name) && bytes.Contains(view.pipeline, local)
+			if reads {
+				found, names = append(found, view), append(names, view.name)
+			}
+			return reads
+		})
+	}
+	return found
+}
+
+// succeeds reports whether an index does for the step's new fields what another one does for the removed ones.
+func (c *fieldChanges) succeeds(next, old *api.IndexSpec) bool {
+	among := func(path string, fields []string) bool {
+		return slices.ContainsFunc(fields, func(field string) bool { return within(path, field) })
+	}
+	same := func(a, b api.IndexField) bool {
+		return a.Path == b.Path || among(a.Path, c.gained) && !among(b.Path, c.gained)
+	}
+	differs := !slices.Equal(next.Fields, old.Fields)
+	return differs && next.Kind == old.Kind && (next.Unique || !old.Unique) && next.Expires == old.Expires && slices.EqualFunc(next.Fields, old.Fields, same)
+}
+
+// unprotected returns the fields that a policy filters by, or from which a pipeline may compute fields with weaker rules.
+func (c *fieldChanges) unprotected(p *access.Policy) (fields []string) {
+	for _, field := range slices.Concat(c.removed, c.reads) {
+		if p.Outlasts(field) != nil || c.pipeline && exposes(p, field, c.gained) {
+			fields = append(fields, field)
+		}
+	}
+	return fields
+}
+
+// exposed returns the fields whose values a step gives to a field with weaker rules.
+func (c *fieldChanges) exposed(p *access.Policy) (fields []string) {
+	for _, field := range slices.Sorted(maps.Keys(c.moves)) {
+		if exposes(p, field, c.moves[field]) {
+			fields = append(fields, field)
+		}
+	}
+	return fields
+}
+
+func exposes(p *access.Policy, field string, to []string) bool {
+	return slices.ContainsFunc(to, func(to string) bool { return p.Derives(to, field) != nil })
+}
+
+const policyWhat = "access policy"
+
+func indexWhat(name string) string      { return "index " + name }
+func referenceWhat(field string) string { return "reference " + field }
+
+// within reports whether a path is another one, or leads into it.
+func within(path, of string) bool { return strings.HasPrefix(path+".", of+".") }
+
+// hasField reports whether a document has a value other than null at a path, which may lead through arrays.
+func hasField(body doc.Raw, path string) bool {
+	return len((&reference.Reference{Field: path}).Values(body)) > 0
+}
+
+// appendFields appends the fields that a filter, a pipeline or a schema policy may name.
+func appendFields(all []string, v doc.Raw) []string {
+	if field := fieldOfReference(v); field != "" {
+		return append(all, field)
+	}
+	for it := v.Iter(); it.Next(); {
+		switch key := string(it.Key()); {
+		case key == "jsonSchema" || key == "$jsonSchema":
+			all = appendSchemaFields(all, "", it.Value())
+			continue
+		case key == "localField" || key == "foreignField" || key == "path" || key == "$unset":
+			all = appendStrings(all, "", it.Value())
+		case key != "" && key[0] != '$':
+			all = append(all, key)
+		}
+		all = appendFields(all, it.Value())
+	}
+	return all
+}
+
+// appendSchemaFields appends the paths of a JSON Schema's properties.
+func appendSchemaFields(all []string, prefix string, schema doc.Raw) []string {
+	for it := schema.Iter(); it.Next(); {
+		switch string(it.Key()) {
+		case "required":
+			all = appendStrings(all, prefix, it.Value())
+		case "properties":
+			for property := it.Value().Iter(); property.Next(); {
+				path := prefix + string(property.Key())
+				all = appendSchemaFields(append(all, path), path+".", property.Value())
+			}
+		default:
+			all = appendSchemaFields(all, prefix, it.Value())
+		}
+	}
+	return all
+}
+
+// appendStrings appends a string, or those of an array.
+func appendStrings(all []string, prefix string, v doc.Raw) []string {
+	if text, ok := v.Str(); ok {
+		return append(all, prefix+text)
+	}
+	for it := v.Iter(); it.Next(); {
+		all = appendStrings(all, prefix, it.Value())
+	}
+	return all
+}
