@@ -683,7 +683,7 @@ func TestOtherCollationFindsEqualStrings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.q = Question{Filter: filter}
+	c.q = Question{Filter: filter, Explain: true}
 	plans := reckon(&c.q, []Index{c.all[0].Index}, nil).others
 	for i := range plans {
 		if plans[i].Walks != nil {
