@@ -53,7 +53,8 @@ func (s *PlannedStep) Problem() error {
 	for _, d := range s.Dependents {
 		names = append(names, fmt.Sprintf("the %s uses %s", d.What, d.Field))
 	}
-	return conflict("%s: it removes or exposes a name that is in use: %s (drop or replace them first, or accept that with --no-check)", where, strings.Join(names, ", "))
+	return conflict("%s: it removes or exposes a name that is in use: %s (drop or replace them first, or accept that with --no-check)",
+		where, strings.Join(names, ", "))
 }
 
 // Plan validates what Up would do, tries it on every document, and changes nothing. Each step sees the

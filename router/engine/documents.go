@@ -52,7 +52,7 @@ func (s *Session) commitAudited(ctx context.Context, req *api.CommitRequest) (*a
 	reply, e := r.Commits.Commit(commit.WithSubject(writing, scope.Subject()), req)
 	if e == nil {
 		for i := range req.Collections {
-			if s.origin != hook.Revert { // it may exceed a cap on its way to a state that is within it
+			if s.origin != hook.Revert { // a revert may exceed the cap temporarily
 				r.evictAfter(ctx, req.Collections[i].Name, req.Collections[i].Writes)
 			}
 		}

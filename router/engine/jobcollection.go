@@ -150,9 +150,11 @@ func CollectionSince(v *placement.View, name string, at uint64) (*placement.Coll
 	case !ok:
 		return nil, placement.NotFound(v, name)
 	case at != 0 && at < c.CreatedAt:
-		return nil, api.Refuse(api.CodeHistoryExpired, "%s: its history begins with its creation at %s, after %s (choose a later time)", name, TimeText(hlc.Timestamp(c.CreatedAt)), TimeText(hlc.Timestamp(at)))
+		return nil, api.Refuse(api.CodeHistoryExpired, "%s: its history begins with its creation at %s, after %s (choose a later time)",
+			name, TimeText(hlc.Timestamp(c.CreatedAt)), TimeText(hlc.Timestamp(at)))
 	case at != 0 && v.Rebound(name, at):
-		return nil, api.Refuse(api.CodeHistoryExpired, "%s: the collection got this name by a rename, a swap or an undrop after %s (choose a later time)", name, TimeText(hlc.Timestamp(at)))
+		return nil, api.Refuse(api.CodeHistoryExpired, "%s: the collection got this name by a rename, a swap or an undrop after %s (choose a later time)",
+			name, TimeText(hlc.Timestamp(at)))
 	}
 	return c, nil
 }
