@@ -172,9 +172,10 @@ func TestFlippedBits(t *testing.T) {
 	put(t, l, 9, 1, 1, 10)
 	shut(t, l)
 	closed := imageOf(t, fs)
-	all = closed.batches(t)
-	f := all[len(all)-2]
-	if err := tryOpen(closed.with(f.file, func(b []byte) []byte { b[f.at+50] ^= 1; return b }).fs(t)); !errors.Is(err, ErrDamaged) {
+	// Close writes an empty batch after the append, and the cleaner may write another.
+	all = slices.DeleteFunc(closed.batches(t), func(f found) bool { return f.length == batchHeader })
+	f := all[len(all)-1]
+	if err := tryOpen(closed.with(f.file, func(b []byte) []byte { b[f.at+f.length-1] ^= 1; return b }).fs(t)); !errors.Is(err, ErrDamaged) {
 		t.Errorf("the last append before Close: %v", err)
 	}
 }
