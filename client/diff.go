@@ -144,6 +144,16 @@ func (x *differ) run(ctx context.Context, from, to DiffSide) error {
 	if err != nil {
 		return err
 	}
+	if err := checkSources(from, old, current); err != nil {
+		return err
+	}
+	if len(old) == 0 || len(current) == 0 {
+		missing := from
+		if len(old) > 0 {
+			missing = to
+		}
+		return refused(api.CodeCollectionNotFound, op, missing.Collection+missing.Database, "", "there is no such collection, or no collection in such a database")
+	}
 	now, err := x.db.StrictNow(ctx)
 	if err != nil {
 		return err
@@ -173,7 +183,7 @@ func (x *differ) run(ctx context.Context, from, to DiffSide) error {
 
 // describe returns the collections of a side, under keys that are equal for those to compare.
 func (x *differ) describe(ctx context.Context, side DiffSide) (map[string]*api.Descriptor, error) {
-	all, err := x.db.describeDatabase(ctx, "diff", side.Database, api.DescribeRequest{Name: side.Collection, Indexes: true, Policies: true, AtTime: uint64(side.At)})
+	all, err := x.collections(ctx, side)
 	byKey := map[string]*api.Descriptor{}
 	for i := range all {
 		switch d := &all[i]; {
@@ -185,10 +195,44 @@ func (x *differ) describe(ctx context.Context, side DiffSide) (map[string]*api.D
 			byKey[api.InDatabase("", d.Collection.Name)] = d
 		}
 	}
-	if err == nil && len(byKey) == 0 {
-		err = refused(api.CodeCollectionNotFound, "diff", side.Collection+side.Database, "", "there is no such collection, or no collection in such a database")
-	}
 	return byKey, err
+}
+
+// collections lists the collections of a side under their names at its time. Those that were created later are empty then.
+func (x *differ) collections(ctx context.Context, side DiffSide) (all []api.Descriptor, err error) {
+	req := api.DescribeRequest{Indexes: true, Policies: true, AtTime: uint64(side.At), NamedAt: uint64(side.At)}
+	if side.At != 0 {
+		if all, err = x.db.describeDatabase(ctx, "diff", side.Database, req); err != nil {
+			return nil, err
+		}
+		all = slices.DeleteFunc(all, func(d api.Descriptor) bool { return side.Collection != "" && d.Collection.Name != side.Collection })
+	}
+	if side.Collection != "" && len(all) > 0 {
+		return all, nil
+	}
+	req.Name, req.NamedAt = side.Collection, 0
+	present, err := x.db.describeDatabase(ctx, "diff", side.Database, req)
+	ids, names := map[uint32]bool{}, map[string]bool{}
+	for _, d := range all {
+		ids[d.Collection.ID], names[d.Collection.Name] = true, true
+	}
+	return append(all, slices.DeleteFunc(present, func(d api.Descriptor) bool { return ids[d.Collection.ID] || names[d.Collection.Name] })...), err
+}
+
+// checkSources fails if a side is the source of the other one at the time of its copy, and has lost a collection of that time.
+func checkSources(side DiffSide, source, other map[string]*api.Descriptor) error {
+	for key, d := range other {
+		b, ok := branchOf(d)
+		name := api.InDatabase(b.Source, d.Collection.Name)
+		if !ok || b.Source != side.Database || b.At != side.At || !slices.Contains(b.Sources, name) {
+			continue
+		}
+		if then := source[key]; then == nil || Timestamp(then.Collection.CreatedAt) > b.At {
+			return refused(api.CodeHistoryExpired, "diff", name, "", "its documents at the time of the copy are no longer in the history "+
+				"(compare with its present state: idb diff --branches %s %s)", b.Source, b.Name)
+		}
+	}
+	return nil
 }
 
 // omitUncopied removes the collections of a database that the other side, if it is its branch, never had.
@@ -310,11 +354,20 @@ func setFields(v any) Raw {
 	return raw
 }
 
+// scan returns an iterator at its first document. A collection that was dropped since needs the manage permission.
+func (x *differ) scan(ctx context.Context, collection string, at Timestamp) *Iterator {
+	it := x.db.Collection(collection).Iterator(AtTimestamp(at))
+	if !it.Next(ctx) && errors.Is(it.Err(), ErrCollectionNotFound) {
+		it.r.dropped = true
+		it.Resume()
+		it.Next(ctx)
+	}
+	return it
+}
+
 // documents merges two scans.
 func (x *differ) documents(ctx context.Context, from, to string) error {
-	a, b := x.db.Collection(from).Iterator(AtTimestamp(x.from)), x.db.Collection(to).Iterator(AtTimestamp(x.to))
-	a.Next(ctx)
-	b.Next(ctx)
+	a, b := x.scan(ctx, from, x.from), x.scan(ctx, to, x.to)
 	for {
 		old, now := a.Document(), b.Document()
 		if err := cmp.Or(a.Err(), b.Err()); err != nil || old == nil && now == nil {

@@ -510,7 +510,7 @@ func CostTo(c *Cost) ReadOption { return ReadOption{kind: optCost, cost: c} }
 type reading struct {
 	atVersion, atTime uint64
 	noBody, reverse   bool
-	anyOrder          bool
+	anyOrder, dropped bool
 	prefix            string
 	cursor            []byte
 	limit, page       uint64

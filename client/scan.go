@@ -260,7 +260,7 @@ func (it *Iterator) fetch(ctx context.Context, at position) answer {
 	}
 	x := scan{req: api.ScanRequest{
 		Collection: it.c.name, Prefix: it.r.prefix, Cursor: at.cursor,
-		NoBody: it.r.noBody, AtTime: it.r.atTime, Reverse: it.r.reverse, AnyOrder: it.r.anyOrder,
+		NoBody: it.r.noBody, AtTime: it.r.atTime, Reverse: it.r.reverse, AnyOrder: it.r.anyOrder, Dropped: it.r.dropped,
 	}}
 	if len(at.cursor) == 0 && it.stamp != 0 { // after Drop
 		x.req.AtTime = it.stamp

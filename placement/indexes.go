@@ -222,15 +222,8 @@ func (c *CreateIndex) apply(s *State) *Result {
 	if at := have.unbuilt(spec.Name); at >= 0 && have.Unbuilt[at].Failed == "" && c.Definition == nil {
 		return c.nameTaken(spec.Name)
 	}
-	for j := range kept {
-		if s.Level >= Level4 && kept[j].Spec.IsAutomatic() {
-			continue // it must not fail a user's request; the advisor drops it as redundant
-		}
-		if same := kept[j].Spec; same.Name != spec.Name && !kept[j].Dropped && !spec.IsSearch() { // queries name a search index
-			if same.Name = spec.Name; same.Equal(&spec) && !replaces(&spec, &same) {
-				return refuse(api.CodeIndexExists, "%s: index %s is the same under another name", c.Collection, kept[j].Spec.Name)
-			}
-		}
+	if other := equalIndex(kept, &spec, s.Level); other != "" {
+		return refuse(api.CodeIndexExists, sameIndexText, c.Collection, other)
 	}
 	if len(kept) >= api.MaxIndexes {
 		return refuse(api.CodeBadIndex, "%s: the collection has %d indexes, which is the limit (drop one first)", c.Collection, len(kept))
@@ -250,8 +243,40 @@ func (c *CreateIndex) apply(s *State) *Result {
 	return s.put(changed)
 }
 
+const (
+	nameTakenText = "%s: there is another index %s (give this one another name, or drop that one first)"
+	sameIndexText = "%s: index %s is the same under another name"
+)
+
 func (c *CreateIndex) nameTaken(name string) *Result {
-	return refuse(api.CodeIndexExists, "%s: there is another index %s (give this one another name, or drop that one first)", c.Collection, name)
+	return refuse(api.CodeIndexExists, nameTakenText, c.Collection, name)
+}
+
+// equalIndex returns the name of an index that differs from spec only by its name, or "".
+func equalIndex(all []Index, spec *api.IndexSpec, level Level) string {
+	for j := range all {
+		if level >= Level4 && all[j].Spec.IsAutomatic() {
+			continue // it must not fail a user's request; the advisor drops it as redundant
+		}
+		if same := all[j].Spec; same.Name != spec.Name && !all[j].Dropped && !spec.IsSearch() { // queries name a search index
+			if same.Name = spec.Name; same.Equal(spec) && !replaces(spec, &same) {
+				return all[j].Spec.Name
+			}
+		}
+	}
+	return ""
+}
+
+// IndexConflict returns why CreateIndex would reject an index because of some working ones, or nil.
+func IndexConflict(collection string, all []Index, spec *api.IndexSpec, level Level) *api.Error {
+	i := slices.IndexFunc(all, func(x Index) bool { return x.Spec.Name == spec.Name })
+	if i >= 0 && !all[i].Spec.Equal(spec) {
+		return api.Refuse(api.CodeIndexExists, nameTakenText, collection, spec.Name)
+	}
+	if other := equalIndex(all, spec, level); i < 0 && other != "" {
+		return api.Refuse(api.CodeIndexExists, sameIndexText, collection, other)
+	}
+	return nil
 }
 
 func (s *State) createUnbuilt(have *Collection, c *CreateIndex) *Result {

@@ -89,7 +89,7 @@ type DescribeRequest struct {
 	// Dropped lists the dropped collections that can be undropped instead, in the order of their drops.
 	Dropped bool `wire:"optional"`
 	// NamedAt lists the collections of that time instead, under the names that they had, and no views. It includes
-	// those that were dropped since and can be undropped. It excludes Name, AtTime and Dropped.
+	// those that were dropped since and can be undropped. It excludes Name and Dropped. AtTime may have the same value.
 	NamedAt uint64 `wire:"optional"`
 }
 

@@ -6325,7 +6325,14 @@ func (m *PlanStepsReply) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *PlanStepsRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 5)
+	n := 5
+	switch {
+	case m.Needs != 0:
+		n = 7
+	case m.Catalog:
+		n = 6
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Collection)
 	dst = appendArray(dst, len(m.Steps))
 	for i := range m.Steps {
@@ -6334,6 +6341,14 @@ func (m *PlanStepsRequest) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendBool(dst, m.Scan)
 	dst = appendID(dst, m.After)
 	dst = msgp.AppendUint64(dst, uint64(m.Samples))
+	if n == 5 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Catalog)
+	if n == 6 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Needs))
 	return dst
 }
 
@@ -6355,6 +6370,8 @@ func (m *PlanStepsRequest) decode(r *reader) {
 	m.Scan = r.bool()
 	m.After = strings.Clone(r.id())
 	m.Samples = r.uint32()
+	m.Catalog = r.bool()
+	m.Needs = Rights(r.uint32())
 	r.close(outer)
 }
 

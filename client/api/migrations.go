@@ -10,6 +10,10 @@ type PlanStepsRequest struct {
 	Scan       bool          // false: only validate the steps; the collection need not exist
 	After      string        `wire:"id"` // Next of the previous response
 	Samples    uint32        // changes, and as many failures, to return for each step; at most MaxPlanSamples
+	// Catalog checks the steps against the collection's definition also without Scan.
+	Catalog bool `wire:"optional"`
+	// Needs are permissions on the collection that the user must all have.
+	Needs Rights `wire:"optional"`
 }
 
 // MaxPlanSamples bounds PlanStepsRequest.Samples.
@@ -67,6 +71,9 @@ type Dependent struct {
 	Lost    uint64 `json:"-"` // documents from which the step removes the field
 	Left    uint64 `json:"-"` // documents that have it afterwards
 }
+
+// DependentPolicy is the Dependent.What of an access policy.
+const DependentPolicy = "access policy"
 
 // PlannedValue is a value of a unique index or constraint.
 type PlannedValue struct {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -184,9 +185,18 @@ type catalog struct {
 type collection struct {
 	exists   bool
 	expanded bool // it has an expansion policy
-	indexes  []string
-	// references has the fields with a reference.
-	references []string
+	// indexes has the servedField of each index, by its name.
+	indexes map[string]string
+	// references says for each field with a reference whether that is enforced.
+	references map[string]bool
+}
+
+func newCollection() *collection {
+	return &collection{indexes: map[string]string{}, references: map[string]bool{}}
+}
+
+func (c *collection) serves(field string) bool {
+	return slices.Contains(slices.Collect(maps.Values(c.indexes)), field)
 }
 
 func (c *catalog) get(ctx context.Context, name string) (*collection, error) {
@@ -194,9 +204,10 @@ func (c *catalog) get(ctx context.Context, name string) (*collection, error) {
 		return known, nil
 	}
 	indexes, err := c.m.db.Collection(c.m.name(name)).Indexes(ctx)
-	found := &collection{exists: err == nil}
+	found := newCollection()
+	found.exists = err == nil
 	for _, x := range indexes {
-		found.indexes = append(found.indexes, x.Name)
+		found.indexes[x.Name] = servedField(x.Wire())
 	}
 	if found.exists {
 		var policies []api.Policy
@@ -205,7 +216,7 @@ func (c *catalog) get(ctx context.Context, name string) (*collection, error) {
 		if p := api.FindPolicy(policies, api.PolicyReferences); p != nil {
 			all, _ := reference.Decode(p.Body) // the cluster has validated it
 			for _, r := range all {
-				found.references = append(found.references, r.Field)
+				found.references[r.Field] = r.State != reference.Failed
 			}
 		}
 	}
@@ -248,12 +259,20 @@ func (c *catalog) add(ctx context.Context, file *Migration, a action) error {
 		if err != nil {
 			return err
 		}
-		have.indexes = append(have.indexes, name)
+		x := s.index()
+		spec, _ := x.Spec() // the server has accepted it
+		have.indexes[name] = servedField(api.IndexInfo{Spec: spec})
 	case DropIndex:
-		if !slices.Contains(have.indexes, s.text("name")) && !begun {
+		field, exists := have.indexes[s.text("name")]
+		if !exists && !begun {
 			return reject("name", "%s has no index %s", s.Collection, s.text("name"))
 		}
-		have.indexes = slices.DeleteFunc(have.indexes, func(name string) bool { return name == s.text("name") })
+		delete(have.indexes, s.text("name"))
+		if have.references[field] && !have.serves(field) {
+			at := s.positions["name"]
+			return &client.Error{Code: api.CodeReferenceViolation, Op: "migrate", Message: fmt.Sprintf(
+				"%s:%d:%d: the reference of %s needs the index %s (drop the reference first)", file.File, at.line, at.column, field, s.text("name"))}
+		}
 	case AddReference:
 		target, err := c.get(ctx, s.text("to"))
 		if err != nil {
@@ -262,13 +281,16 @@ func (c *catalog) add(ctx context.Context, file *Migration, a action) error {
 		if !target.exists {
 			return reject("to", "there is no collection %s (correct the name, or add a createCollection step)", s.text("to"))
 		}
-		have.references = append(have.references, s.text("field"))
-		have.indexes = append(have.indexes, referenceIndex(s.text("field")))
+		field := s.text("field")
+		have.references[field] = true
+		if !have.serves(field) {
+			have.indexes[referenceIndex(field)] = field
+		}
 	case DropReference:
-		if !slices.Contains(have.references, s.text("field")) && !begun {
+		if _, exists := have.references[s.text("field")]; !exists && !begun {
 			return reject("field", "the field %s of %s has no reference", s.text("field"), s.Collection)
 		}
-		have.references = slices.DeleteFunc(have.references, func(field string) bool { return field == s.text("field") })
+		delete(have.references, s.text("field"))
 	case RenameCollection:
 		target, err := c.get(ctx, s.text("to"))
 		switch {
@@ -277,7 +299,7 @@ func (c *catalog) add(ctx context.Context, file *Migration, a action) error {
 		case target.exists && !begun:
 			return reject("to", "the collection %s exists", s.text("to"))
 		case !target.exists:
-			*target, *have = *have, collection{}
+			*target, *have = *have, *newCollection()
 		}
 	}
 	c.actions = append(c.actions, a)
@@ -302,6 +324,10 @@ func (l *ledger) checkHistory(ctx context.Context, actions []action) error {
 		now, err := l.m.db.DescribeCollection(ctx, l.m.name(cmp.Or(renamed[s.Step.Collection], s.Step.Collection)))
 		// A restore, a branch and a standby have the documents, but not the history of the step's job.
 		copied := max(client.Timestamp(now.CreatedAt), promoted) > s.Undo.Since
+		if err == nil && !copied && s.Undo.Number != 0 && now.ID != s.Undo.Number {
+			return conflict("%s, step %d (%s): another collection has got the name %s (rename or swap them back)",
+				a.record.Name, a.step+1, &s.Step, now.Name)
+		}
 		if err == nil && !copied { // a read of the past resolves the name as of then
 			_, err = l.m.db.Collection(l.m.name(s.Step.Collection)).CountWhere(ctx, client.D{}, client.AtTimestamp(s.Undo.Since), client.Limit(1))
 		}

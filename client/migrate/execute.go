@@ -43,6 +43,10 @@ func (x *execution) transition(ctx context.Context, r *record, i int, during, af
 			return err
 		}
 	}
+	if during == StepApplying {
+		a.event.Warnings = s.Step.warnings()
+	}
+	a.event.Rollback = s.Undo.Rollback
 	a.report()
 	err := execute(a, ctx)
 	for errors.Is(err, client.ErrOutcomeExpired) { // the old request can no longer take effect

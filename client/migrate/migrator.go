@@ -21,6 +21,8 @@ type Options struct {
 	Branch string
 	// Observe is called before each step, while its job runs, and after it. It may be nil.
 	Observe func(Event)
+	// NoCheck runs and undoes steps without trying them first.
+	NoCheck bool
 	// Checking is PlanOptions.Progress for the check before the steps. It may be nil.
 	Checking func(collection string, examined uint64)
 }
@@ -36,6 +38,10 @@ type Event struct {
 	// Job is the latest state of the step's job, if it has one. After Down, its Skipped documents were
 	// changed since the step and have not been restored.
 	Job *client.JobInfo `json:"job,omitempty"`
+	// Rollback says that the event is of the return to the previous state after a failure.
+	Rollback bool `json:"rollback,omitempty"`
+	// Warnings describe what looks wrong in a step that is being applied, such as a misspelled keyword of a schema.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Ended reports whether the event is the last one of its step.
@@ -79,8 +85,6 @@ type UpOptions struct {
 	// Finish also contracts every expansion: before a step that requires it, and at the end. Use it only
 	// where no old application version runs, as on a new database.
 	Finish bool
-	// NoCheck runs the steps without trying them first, as Plan does.
-	NoCheck bool
 }
 
 // Up applies the pending steps in order, and returns the last event of each step that it has completed.
@@ -102,7 +106,7 @@ func (m *Migrator) Up(ctx context.Context, files []Migration, o UpOptions) ([]Ev
 		if err != nil {
 			return err
 		}
-		return x.execute(ctx, actions, o.NoCheck)
+		return x.execute(ctx, actions, m.NoCheck)
 	})
 }
 
@@ -146,16 +150,19 @@ func (x *execution) correct(ctx context.Context, files []Migration, o UpOptions)
 	return err
 }
 
-// execute checks steps, and applies or finishes them.
+// execute checks steps, and applies, finishes or undoes them.
 func (x *execution) execute(ctx context.Context, actions []action, noCheck bool) error {
 	err := x.checkDatabases(actions)
 	if err == nil && !noCheck {
 		err = x.m.check(ctx, actions)
 	}
 	for i := 0; err == nil && i < len(actions); i++ {
-		if a := actions[i]; a.finish {
+		switch a := actions[i]; {
+		case a.finish:
 			err = x.finish(ctx, a.record, a.step)
-		} else {
+		case a.undo:
+			err = x.undo(ctx, a.record, a.step)
+		default:
 			err = x.apply(ctx, a.record, a.step)
 		}
 	}
@@ -165,15 +172,6 @@ func (x *execution) execute(ctx context.Context, actions []action, noCheck bool)
 // Finish contracts the expansions of the migration with a number, or all if it is zero: documents lose their
 // old fields. Call it when no application version uses them. It checks first, as Up does.
 func (m *Migrator) Finish(ctx context.Context, number uint64) ([]Event, error) {
-	return m.finish(ctx, number, false)
-}
-
-// FinishUnchecked is Finish with UpOptions.NoCheck.
-func (m *Migrator) FinishUnchecked(ctx context.Context, number uint64) ([]Event, error) {
-	return m.finish(ctx, number, true)
-}
-
-func (m *Migrator) finish(ctx context.Context, number uint64, noCheck bool) ([]Event, error) {
 	return m.run(ctx, false, func(x *execution) error {
 		if number != 0 && x.record(number) == nil {
 			return conflict("migration %d has not been applied", number)
@@ -190,7 +188,7 @@ func (m *Migrator) finish(ctx context.Context, number uint64, noCheck bool) ([]E
 				}
 			}
 		}
-		return x.execute(ctx, actions, noCheck)
+		return x.execute(ctx, actions, m.NoCheck)
 	})
 }
 
@@ -205,13 +203,14 @@ func (m *Migrator) Down(ctx context.Context) ([]Event, error) {
 
 // DownTo undoes the migrations with a number above the given one, newest first. If an update has no
 // reverse and its history has expired, DownTo fails with client.ErrHistoryExpired before it changes anything.
+// It also fails first if a reverse would fail on a document, or would take a field from the access policy.
 func (m *Migrator) DownTo(ctx context.Context, number uint64) ([]Event, error) {
 	return m.run(ctx, true, func(x *execution) error {
 		var actions []action
 		for _, r := range slices.Backward(x.records) {
 			for i, s := range slices.Backward(r.Steps) {
 				if r.Number > number && s.State != StepPending {
-					actions = append(actions, action{record: r, step: i})
+					actions = append(actions, action{record: r, step: i, undo: true})
 				}
 			}
 		}
@@ -219,10 +218,10 @@ func (m *Migrator) DownTo(ctx context.Context, number uint64) ([]Event, error) {
 		if err == nil {
 			err = x.checkHistory(ctx, actions)
 		}
-		for i := 0; err == nil && i < len(actions); i++ {
-			err = x.undo(ctx, actions[i].record, actions[i].step)
+		if err != nil {
+			return err
 		}
-		return err
+		return x.execute(ctx, actions, m.NoCheck)
 	})
 }
 
@@ -272,6 +271,7 @@ type action struct {
 	record *record
 	step   int
 	finish bool
+	undo   bool
 }
 
 // begun reports whether the action continues a step that may have had a part of its effect.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -32,14 +33,15 @@ type PlannedStep struct {
 	What      string `json:"what"` // Step.String, or "finish COLLECTION"
 	// Counted reports that the step was tried on every document. Steps that change only the catalog are not,
 	// nor is a step that has begun, nor any later step of its collection.
-	Counted bool `json:"counted"`
+	Counted  bool     `json:"counted"`
+	Warnings []string `json:"warnings,omitempty"` // as in Event
 	api.StepEffect
 }
 
 // Problem returns why Up would not run the step, or nil. Documents that violate a new schema are no obstacle.
 func (s *PlannedStep) Problem() error {
 	where := fmt.Sprintf("%s, step %d (%s)", s.Migration, s.Step, s.What)
-	if s.Failed > 0 && s.Kind != SetSchema {
+	if s.Failed > 0 && s.Kind != SetSchema && s.Kind != RemoveSchema {
 		message := fmt.Sprintf("%s: it would fail on %d of the documents", where, s.Failed)
 		if i := slices.IndexFunc(s.Samples, func(d api.StepSample) bool { return d.Error != "" }); i >= 0 {
 			message += fmt.Sprintf(", such as %q: %s", s.Samples[i].ID, s.Samples[i].Error)
@@ -83,76 +85,118 @@ func (m *Migrator) Plan(ctx context.Context, files []Migration, o PlanOptions) (
 
 // check returns the first problem of some steps.
 func (m *Migrator) check(ctx context.Context, actions []action) error {
+	if err := m.checkPermissions(ctx, actions); err != nil {
+		return err
+	}
 	plan, err := m.plan(ctx, actions, PlanOptions{Samples: 1, Progress: m.Checking, skipSchemas: true})
 	for i := 0; err == nil && i < len(plan); i++ {
+		if actions[i].undo { // an unused index or view is no reason to delay it
+			plan[i].Dependents = slices.DeleteFunc(plan[i].Dependents, func(d api.Dependent) bool { return d.What != api.DependentPolicy })
+		}
 		err = plan[i].Problem()
 	}
 	return err
 }
 
+func (m *Migrator) checkPermissions(ctx context.Context, actions []action) error {
+	needs := map[string]api.Rights{}
+	for _, a := range actions {
+		switch s := &a.record.Steps[a.step].Step; s.Kind {
+		case Update, Expand:
+			needs[s.Collection] |= api.RightManage | api.RightRead | api.RightWrite
+		case RenameCollection:
+			from, to := s.Collection, s.text("to")
+			if a.undo {
+				from, to = to, from
+			}
+			needs[from] |= api.RightManage | api.RightRead
+			needs[to] |= api.RightManage | api.RightWrite
+		default:
+			needs[s.Collection] |= api.RightManage
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(needs)) {
+		if _, err := m.db.PlanSteps(ctx, &api.PlanStepsRequest{Collection: m.name(name), Needs: needs[name]}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (m *Migrator) plan(ctx context.Context, actions []action, o PlanOptions) ([]PlannedStep, error) {
 	plan := make([]PlannedStep, len(actions))
-	var scans []*scan
-	named := map[string]*scan{} // by the collection's name at the current step
-	scanOf := func(name string) *scan {
-		if named[name] == nil {
-			samples := uint32(min(max(o.Samples, 0), api.MaxPlanSamples))
-			named[name] = &scan{request: api.PlanStepsRequest{Collection: m.name(name), Scan: true, Samples: samples}}
-			scans = append(scans, named[name])
-		}
-		return named[name]
-	}
+	p := &planner{m: m, options: o, named: map[string]*scan{}}
 	for i, a := range actions {
 		s := &a.record.Steps[a.step].Step
 		plan[i] = PlannedStep{Migration: a.record.Name, Step: a.step + 1, Kind: s.Kind, What: s.String()}
-		steps, err := planned(s, m.db.Now().Time())
-		if a.finish {
+		switch {
+		case a.finish:
 			plan[i].What = "finish " + s.Collection
-			steps[0].Body, err = encode(s.expansion(a.record.Name, api.KeepNew))
-		} else if s.Kind == Expand {
-			steps[0].Body, err = encode(s.expansion(a.record.Name, api.KeepBoth))
-		} else if s.Kind == Update {
-			var args api.MigrationUpdate
-			if args, err = m.updateArgs(ctx, s, m.db.Now().Time(), keptPrefix(a.record.Name, a.step, s)); err == nil {
-				steps[0].Body, err = encode(args)
-			}
+		case a.undo:
+			plan[i].What = "undo " + s.String()
+		default:
+			plan[i].Warnings = s.warnings()
+		}
+		trials, err := m.trials(ctx, a)
+		for j := 0; err == nil && j < len(trials); j++ {
+			err = p.add(ctx, trials[j], &plan[i])
 		}
 		if err != nil {
 			return nil, err
 		}
-		sc := scanOf(s.Collection)
-		sc.uncertain = sc.uncertain || a.begun() && s.Kind != CreateIndex
-		switch s.Kind {
-		case RenameCollection:
-			if err := m.checkHook(ctx, sc.request.Collection, &plan[i]); err != nil {
-				return nil, err
-			}
-			named[s.text("to")], named[s.Collection] = sc, &scan{}
-		case DropIndex:
-			sc.drop("index " + s.text("name"))
-		case DropReference:
-			sc.drop("reference " + s.text("field"))
-		case SetSchema, RemoveSchema:
-			sc.drop("schema")
-		case AddReference:
-			to := cmp.Or(scanOf(s.text("to")).request.Collection, m.name(s.text("to")))
-			steps[0].Body = reference.Encode([]client.Reference{s.reference(to)})
-		}
-		if len(steps) == 0 || sc.uncertain {
-			continue
-		}
-		plan[i].Counted = s.Kind != RemoveSchema && (s.Kind != CreateIndex || steps[0].Index.Unique || steps[0].Index.Kind != "")
-		sc.needed = sc.needed || plan[i].Counted && (s.Kind != SetSchema || !o.skipSchemas)
-		steps[0].Dropped, sc.dropped = sc.dropped, nil
-		sc.request.Steps = append(sc.request.Steps, steps[0])
-		sc.results = append(sc.results, &result{PlannedStep: &plan[i]})
 	}
-	for _, sc := range scans {
+	for _, sc := range p.scans {
 		if err := unless(sc.run(ctx, m, o.Progress), api.CodeCollectionNotFound); err != nil {
 			return nil, err
 		}
 	}
 	return plan, nil
+}
+
+// planner sorts steps into the scans of their collections.
+type planner struct {
+	m       *Migrator
+	options PlanOptions
+	scans   []*scan
+	named   map[string]*scan // by the collection's name at the current step
+}
+
+func (p *planner) scanOf(name string) *scan {
+	if p.named[name] == nil {
+		samples := uint32(min(max(p.options.Samples, 0), api.MaxPlanSamples))
+		p.named[name] = &scan{request: api.PlanStepsRequest{Collection: p.m.name(name), Catalog: true, Samples: samples}}
+		p.scans = append(p.scans, p.named[name])
+	}
+	return p.named[name]
+}
+
+// add appends a step to its scan, which will fill in the effect.
+func (p *planner) add(ctx context.Context, t trial, effect *PlannedStep) error {
+	sc := p.scanOf(t.Collection)
+	sc.uncertain = sc.uncertain || t.uncertain
+	switch t.Kind {
+	case RenameCollection:
+		p.named[t.text("to")], p.named[t.Collection] = sc, &scan{uncertain: sc.uncertain}
+		return p.m.checkHook(ctx, sc.request.Collection, effect)
+	case DropIndex:
+		sc.drop("index " + t.text("name"))
+	case DropReference:
+		sc.drop("reference " + t.text("field"))
+	case SetSchema, RemoveSchema:
+		sc.drop("schema")
+	case AddReference:
+		to := cmp.Or(p.scanOf(t.text("to")).request.Collection, p.m.name(t.text("to")))
+		t.planned.Body = reference.Encode([]client.Reference{t.reference(to)})
+	}
+	if t.planned.Kind == "" || sc.uncertain {
+		return nil
+	}
+	effect.Counted = t.Kind != RemoveSchema && (t.Kind != CreateIndex || t.planned.Index.Unique || t.planned.Index.Kind != "")
+	sc.request.Scan = sc.request.Scan || effect.Counted && (t.Kind != SetSchema || !p.options.skipSchemas)
+	t.planned.Dropped, sc.dropped = sc.dropped, nil
+	sc.request.Steps = append(sc.request.Steps, t.planned)
+	sc.results = append(sc.results, &result{PlannedStep: effect})
+	return nil
 }
 
 // checkHook makes the hook of a plugin a dependent of a rename, because it stays with the old name.
@@ -172,7 +216,6 @@ type scan struct {
 	request   api.PlanStepsRequest
 	results   []*result
 	dropped   []string // since the last of the request's steps
-	needed    bool     // a step may fail on a document
 	uncertain bool     // a step has changed some of the documents
 }
 
@@ -193,9 +236,9 @@ func (sc *scan) drop(what string) {
 }
 
 func (sc *scan) run(ctx context.Context, m *Migrator, progress func(string, uint64)) error {
-	for examined, more := uint64(0), sc.needed; more; more = sc.request.After != "" {
+	for examined, more := uint64(0), len(sc.results) > 0; more; more = sc.request.After != "" {
 		reply, err := m.db.PlanSteps(ctx, &sc.request)
-		if err != nil {
+		if err != nil || !sc.request.Scan {
 			return err
 		}
 		for i := range reply.Effects {

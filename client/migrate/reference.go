@@ -20,15 +20,19 @@ func (a *attempt) prepareReference(ctx context.Context) error {
 		return err
 	}
 	indexes, err := a.collection().Indexes(ctx)
-	serves := func(x client.IndexInfo) bool {
-		spec := x.Wire().Spec
-		plain := spec.Kind == "" && len(spec.Partial)+len(spec.Collation) == 0 && !spec.Hidden && x.Failed == "" && !x.Unbuilt
-		return plain && spec.Fields[0].Path == field && !spec.Fields[0].Hashed
-	}
-	if !slices.ContainsFunc(indexes, serves) {
+	if !slices.ContainsFunc(indexes, func(x client.IndexInfo) bool { return servedField(x.Wire()) == field }) {
 		a.Undo.Index = referenceIndex(field)
 	}
 	return err
+}
+
+// servedField returns the field whose reference an index can serve, or "".
+func servedField(x api.IndexInfo) string {
+	plain := x.Spec.Kind == "" && len(x.Spec.Partial)+len(x.Spec.Collation) == 0 && !x.Spec.Hidden && x.Failed == "" && !x.Unbuilt
+	if !plain || x.Spec.Fields[0].Hashed {
+		return ""
+	}
+	return x.Spec.Fields[0].Path
 }
 
 // referenceIndex is the name of the index that an addReference step creates.

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/jsonschema"
 	"github.com/impossibledb/idb/client/reference"
 )
 
@@ -241,6 +242,13 @@ func (s *Step) String() string {
 		return fmt.Sprintf("%s %s (%s)", s.Kind, s.Collection, s.text("field"))
 	}
 	return s.Kind + " " + s.Collection
+}
+
+func (s *Step) warnings() []string {
+	if s.Kind != SetSchema {
+		return nil
+	}
+	return jsonschema.Warnings(s.Args)
 }
 
 // sameEffect reports whether two steps differ at most in their reverses.

@@ -46,6 +46,13 @@ func TestMongoValidator(t *testing.T) {
 	}
 }
 
+func TestDottedNamesOfAValidatorArePaths(t *testing.T) {
+	got, err := generate(`{"$jsonSchema":{"required":["a.b"],"properties":{"a.b":{"bsonType":"int"},"c.d":{},"c":{"bsonType":"object"}}}}`, "typescript")
+	if err != nil || !strings.Contains(got, "{\n  c?: Record<string, unknown>;\n  a: unknown;\n}") {
+		t.Errorf("%s, %v", got, err)
+	}
+}
+
 func TestRejections(t *testing.T) {
 	doubling := `"d40":{"type":"string"}`
 	for i := range 40 {

@@ -84,6 +84,7 @@ type model struct {
 	declared     map[*byte]*declaration
 	active       map[*byte]bool // being read; recursion that passes no object gets anyKind
 	names        names
+	paths        bool // a dotted name is a path, as in a MongoDB validator
 	steps        int
 	err          error
 }
@@ -97,6 +98,7 @@ func newModel(schema doc.Raw, name string) (*model, error) {
 	for _, s := range validatorSchemas(schema) {
 		parts = m.flatten(parts, part{Raw: s})
 	}
+	m.paths = parts != nil
 	if parts == nil {
 		parts = m.flatten(nil, part{Raw: schema})
 	}
@@ -318,6 +320,7 @@ func (m *model) readFields(d *declaration) {
 	for _, p := range d.parts {
 		names, _, _ := strs(p.get("required"))
 		for _, name := range names {
+			name = m.fieldOf(name)
 			listed, required[name] = append(listed, name), true
 		}
 	}
@@ -331,12 +334,24 @@ func (m *model) readFields(d *declaration) {
 	}
 	for _, p := range d.parts {
 		for it := p.get("properties").Iter(); it.Next() && m.err == nil; {
-			add(string(it.Key()), it.Value())
+			if name := m.fieldOf(string(it.Key())); name == string(it.Key()) {
+				add(name, it.Value())
+			} else {
+				listed = append(listed, name)
+			}
 		}
 	}
 	for _, name := range listed {
 		add(name, nil)
 	}
+}
+
+// fieldOf returns the field in which a name begins. A path may lead through arrays, so it states no type for that field.
+func (m *model) fieldOf(name string) string {
+	if m.paths {
+		name, _, _ = strings.Cut(name, ".")
+	}
+	return name
 }
 
 // contains reports whether a value of the type holds a d without an array or a map in between. Go and Rust

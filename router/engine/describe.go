@@ -79,10 +79,10 @@ func describeCollection(c *placement.Collection, req *api.DescribeRequest, seesD
 
 // describeNamedAt lists the collections of an earlier time.
 func (s *Session) describeNamedAt(v *placement.View, req *api.DescribeRequest) (*api.DescribeReply, *api.Error) {
-	if req.Name != "" || req.AtTime != 0 || req.Dropped {
-		return nil, api.Refuse(api.CodeBadRequest, "the collections of an earlier time are described all together, with their latest definitions")
+	if req.Name != "" || req.AtTime != 0 && req.AtTime != req.NamedAt || req.Dropped {
+		return nil, api.Refuse(api.CodeBadRequest, "the collections of an earlier time are described all together, as they were then or last")
 	}
-	scope := s.e.Auth.ScopeOf(s.caller)
+	scope, later := s.e.Auth.ScopeOf(s.caller), v.Revisions(req.NamedAt, false)
 	var all []api.Descriptor
 	for c := range v.Collections.All() {
 		name := v.NameAt(c, req.NamedAt)
@@ -91,6 +91,11 @@ func (s *Session) describeNamedAt(v *placement.View, req *api.DescribeRequest) (
 		}
 		d := describeCollection(c, req, scope.SeesDefinitions(name) && scope.SeesDefinitions(c.Name))
 		d.Collection.Name = name
+		if req.AtTime != 0 {
+			if e := describeEarlier(&d, c, req, later); e != nil {
+				return nil, e
+			}
+		}
 		all = append(all, d)
 	}
 	slices.SortFunc(all, func(a, b api.Descriptor) int { return strings.Compare(a.Collection.Name, b.Collection.Name) })

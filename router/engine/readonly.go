@@ -76,15 +76,20 @@ func (r *Engine) checkReadOnly(v *placement.View, req *api.AlterRequest) *api.Er
 	}
 	switch spec := &req.Index.Spec; req.Action {
 	case api.AlterCreateIndex:
-		return checkReadOnlyIndex(c, r.derived(v, c.Name), spec)
+		return r.CheckReadOnlyIndex(v, c, spec)
 	case api.AlterExpireIndex:
-		return checkReadOnlyIndex(c, r.derived(v, c.Name), &api.IndexSpec{Expires: true})
+		return r.CheckReadOnlyIndex(v, c, &api.IndexSpec{Expires: true})
 	case api.AlterDropIndex, api.AlterHideIndex:
 		if c.Policy(api.PolicyStreams) != nil && spec.Name == positionIndex && (spec.Hidden || req.Action == api.AlterDropIndex) {
 			return api.Refuse(api.CodeBadIndex, "%s: a stream collection needs the index %s to read events in commit order", c.Name, positionIndex)
 		}
 	}
 	return nil
+}
+
+// CheckReadOnlyIndex rejects an index that a stream collection or a derived one cannot have.
+func (r *Engine) CheckReadOnlyIndex(v *placement.View, c *placement.Collection, spec *api.IndexSpec) *api.Error {
+	return checkReadOnlyIndex(c, r.derived(v, c.Name), spec)
 }
 
 func checkReadOnlyIndex(c *placement.Collection, derived string, spec *api.IndexSpec) *api.Error {

@@ -513,6 +513,12 @@ func (c *creating) abandon(ctx context.Context, x *Collection) error {
 		x.Has, x.Files, x.Continues, x.Between = Changes, x.Between, false, nil
 		return c.forget(ctx, scanned)
 	}
+	if api.FindPolicy(x.Policies, api.PolicyMaterialized) != nil { // a rebuild purges the previous result
+		files := x.all()
+		x.Files, x.Between = nil, nil
+		c.Say("%s: the materialized view was rebuilt or dropped, so the backup has its definition, and a restore computes it again", x.Name)
+		return c.forget(ctx, files)
+	}
 	if x.DroppedAt == 0 {
 		x.DroppedAt = c.state.Copy.Time + 1
 		c.Say("%s was dropped during the backup, and is left out", x.Name)

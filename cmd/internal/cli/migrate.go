@@ -105,7 +105,8 @@ were changed since are kept and listed, and the exit code is then 9.
 Examples:
   idb migrate down
   idb migrate down --to 0`,
-			Flags:  flags(dir(), &cli.StringFlag{Name: "to", Usage: "`NUMBER` of the last migration to keep; 0 undoes all", DefaultText: "all but the newest"}),
+			Flags: flags(dir(), noCheck(),
+				&cli.StringFlag{Name: "to", Usage: "`NUMBER` of the last migration to keep; 0 undoes all", DefaultText: "all but the newest"}),
 			Action: a.migrateDown,
 		}, {
 			Name: "accept", ArgsUsage: "NUMBER",
@@ -210,7 +211,7 @@ func positiveNumber(text string) (uint64, error) {
 }
 
 func upOptions(c *cli.Context) (files []migrate.Migration, o migrate.UpOptions, err error) {
-	o.Finish, o.NoCheck = c.Bool("finish"), c.Bool("no-check")
+	o.Finish = c.Bool("finish")
 	if o.To, err = positiveNumber(c.String("to")); err == nil {
 		files, err = loadMigrations(c)
 	}
@@ -219,7 +220,7 @@ func upOptions(c *cli.Context) (files []migrate.Migration, o migrate.UpOptions, 
 
 func (a *app) withMigrator(c *cli.Context, do func(context.Context, *migrate.Migrator) error) error {
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		return do(ctx, migrate.New(db, migrate.Options{Records: c.String("records"), Branch: c.String("branch")}))
+		return do(ctx, migrate.New(db, migrate.Options{Records: c.String("records"), Branch: c.String("branch"), NoCheck: c.Bool("no-check")}))
 	})
 }
 
@@ -243,9 +244,6 @@ func (a *app) migrateFinish(c *cli.Context) error {
 		return err
 	}
 	return a.runSteps(c, "no expansion to finish", func(ctx context.Context, m *migrate.Migrator) ([]migrate.Event, error) {
-		if c.Bool("no-check") {
-			return m.FinishUnchecked(ctx, number)
-		}
 		return m.Finish(ctx, number)
 	})
 }

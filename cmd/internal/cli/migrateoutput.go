@@ -95,7 +95,11 @@ func (a *app) printStep(c *cli.Context, label string, e *migrate.Event) (err err
 		return errors.Join(a.line(e), a.out.Flush())
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %s: %s", label, e.What, strings.Replace(e.State, migrate.StepPending, "undone", 1))
+	state := strings.Replace(e.State, migrate.StepPending, "undone", 1)
+	if e.Rollback && e.State == migrate.StepApplied {
+		state = "returned to both shapes"
+	}
+	fmt.Fprintf(&b, "%s: %s: %s", label, e.What, state)
 	job := cmp.Or(e.Job, &client.JobInfo{})
 	for _, v := range job.Values {
 		if !strings.HasSuffix(v.Name, "At") { // a timestamp
@@ -103,6 +107,7 @@ func (a *app) printStep(c *cli.Context, label string, e *migrate.Event) (err err
 		}
 	}
 	b.WriteString("\n")
+	writeWarnings(&b, e.Warnings)
 	for _, d := range job.Skipped {
 		fmt.Fprintf(&b, "  %q: %s\n", d.ID, d.Reason)
 	}
@@ -111,6 +116,12 @@ func (a *app) printStep(c *cli.Context, label string, e *migrate.Event) (err err
 	}
 	_, err = a.out.WriteString(b.String())
 	return errors.Join(err, a.out.Flush())
+}
+
+func writeWarnings(b *strings.Builder, warnings []string) {
+	for _, w := range warnings {
+		fmt.Fprintf(b, "  warning: %s\n", display.Escape(w))
+	}
 }
 
 // noteMigrations says what remains after a successful up.
@@ -147,6 +158,7 @@ func (a *app) printPlan(c *cli.Context, plan []migrate.PlannedStep) (err error) 
 			count(s.Lossy, "would not be restored exactly by the reverse")
 		}
 		b.WriteString("\n")
+		writeWarnings(&b, s.Warnings)
 		for _, d := range s.Dependents {
 			fmt.Fprintf(&b, "  ! the %s\n", display.Escape(d.What+" uses "+d.Field))
 		}

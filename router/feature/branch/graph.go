@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/fsm/collation"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
@@ -50,6 +51,7 @@ type member struct {
 	*placement.Collection
 	argument string // its name in the job
 	hooks    hook.Chain
+	checked  []*index.Index // the indexes that reject some documents
 	// mayBypass says that the schema is that of the earlier time, so a version that violates it was stored under it.
 	mayBypass bool
 }
@@ -86,7 +88,7 @@ type need struct {
 }
 
 // errWritten blocks a document that was written after the start.
-var errWritten = api.Refuse(api.CodeVersionConflict, "it was written again, and keeps that version")
+var errWritten = api.Refuse(api.CodeVersionConflict, "it was written or deleted since, and stays as it is")
 
 func (n *node) key() docKey { return docKey{n.in.ID, n.id} }
 
@@ -106,6 +108,11 @@ func (r *reversion) newGraph(ctx context.Context) (*graph, error) {
 			then, _ := c.DefinitionAt(r.To, g.view.Revisions(r.To, false)) // an unknown one has no schema
 			was := api.FindPolicy(then.Policies, api.PolicySchema)
 			m.mayBypass = was != nil && bytes.Equal(was.Body, now.Body)
+		}
+		for _, x := range c.Indexes {
+			if keys, err := index.New(&x.Spec); err == nil && keys.Checks() && !x.Dropped && x.Failed == "" {
+				m.checked = append(m.checked, keys)
+			}
 		}
 		g.members[c.Name] = m
 	}
@@ -220,8 +227,14 @@ func (g *graph) examine(ctx context.Context, m *member, nodes []*node, current [
 	return nil
 }
 
-// runHooks blocks a change that the schema or the kind of the collection rejects. It runs no code of users.
+// runHooks blocks a change that an index, the schema or the kind of the collection rejects. It runs no code of users.
 func (g *graph) runHooks(ctx context.Context, n *node) error {
+	for i := 0; n.before != nil && i < len(n.in.checked); i++ {
+		if why := n.in.checked[i].Misfit(n.id, n.before.Body); why != "" {
+			n.blocked = api.Refuse(api.CodeBadIndex, "%s: %s", n.subject(), why)
+			return nil
+		}
+	}
 	for len(n.in.hooks) > 0 {
 		c := hook.Change{Writer: hook.Writer{Origin: hook.Revert}, Collection: n.in.Collection, ID: n.id, Bypass: n.bypass}
 		if n.after != nil {

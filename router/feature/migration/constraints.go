@@ -133,20 +133,28 @@ func existing(ctx context.Context, s *engine.Session, collection string, links [
 }
 
 // checkCatalog rejects a step that the kind of a collection, or its access policy, rules out.
-func checkCatalog(v *placement.View, c *placement.Collection, steps []api.PlannedStep, trials []trial) *api.Error {
+func checkCatalog(r *engine.Engine, v *placement.View, c *placement.Collection, steps []api.PlannedStep, trials []trial) *api.Error {
 	for i := range trials {
 		t := &trials[i]
 		if views.IsMaterialized(v, c.Name) && (t.update != nil || len(t.references) > 0) {
 			return api.Refuse(api.CodeWriteRejected, "%s is a materialized view, whose documents a migration can neither change nor constrain", c.Name)
+		}
+		if c.Replica && (t.update != nil || t.expansion != nil) {
+			return api.Refuse(api.CodeWriteRejected, "%s", v.Links.ReadOnly(c.Name))
+		}
+		if t.index != nil {
+			if e := r.CheckReadOnlyIndex(v, c, t.index.Spec()); e != nil {
+				return e
+			}
 		}
 		if t.expansion != nil {
 			if e := checkBothShapes(c.Name, engine.PolicyBody(v, c.Name, api.PolicyAccess), steps[i].Body); e != nil {
 				return e
 			}
 		}
-		for _, r := range t.references {
-			if to, exists := v.Collection(r.To); exists && (to.Options.Capped() || views.IsMaterialized(v, r.To)) {
-				return api.Refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s, which is capped or a materialized view", c.Name, r.Field, r.To)
+		for _, ref := range t.references {
+			if to, exists := v.Collection(ref.To); exists && (to.Options.Capped() || views.IsMaterialized(v, ref.To)) {
+				return api.Refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s, which is capped or a materialized view", c.Name, ref.Field, ref.To)
 			}
 		}
 	}
@@ -178,7 +186,7 @@ func newPlannedCatalog(c *placement.Collection) *plannedCatalog {
 
 // describe gives the nth step the definition that it will find, and notes what the step changes of it. A schema
 // step has only its own policy, and the collation.
-func (p *plannedCatalog) describe(v *placement.View, step *api.PlannedStep, trials []trial, n int) {
+func (p *plannedCatalog) describe(v *placement.View, step *api.PlannedStep, trials []trial, n int) *api.Error {
 	t := &trials[n]
 	p.indexes = slices.DeleteFunc(p.indexes, func(x placement.Index) bool { return slices.Contains(step.Dropped, indexWhat(x.Spec.Name)) })
 	p.references = slices.DeleteFunc(p.references, func(r reference.Reference) bool { return slices.Contains(step.Dropped, referenceWhat(r.Field)) })
@@ -196,15 +204,18 @@ func (p *plannedCatalog) describe(v *placement.View, step *api.PlannedStep, tria
 	var changes fieldChanges
 	switch step.Kind {
 	case api.PolicySchema:
-		return
+		return nil
 	case api.PolicyReferences:
 		p.references = append(p.references, t.references...)
-		return
+		return nil
 	case api.StepIndex:
+		if e := placement.IndexConflict(p.Name, p.indexes, t.index.Spec(), v.Level); e != nil {
+			return e
+		}
 		t.collection.Indexes = []placement.Index{placement.IndexOf(&api.IndexInfo{Spec: *t.index.Spec()})}
 		t.unique = unique.SetOf(t.collection)
 		p.indexes = append(p.indexes, t.collection.Indexes...)
-		return
+		return nil
 	case api.PolicyExpansion:
 		changes = changesOfExpansion(step.Body)
 		if t.expansion.Keep != api.KeepBoth {
@@ -226,4 +237,5 @@ func (p *plannedCatalog) describe(v *placement.View, step *api.PlannedStep, tria
 	}
 	t.Dependents = changes.dependents(v, t.collection, p.references, later)
 	t.copied = changes.copied
+	return nil
 }

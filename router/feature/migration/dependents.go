@@ -94,11 +94,14 @@ func fieldOfReference(v doc.Raw) string {
 func changesOfExpansion(body doc.Raw) (c fieldChanges) {
 	var x api.Expansion
 	_ = body.Decode(&x) // it was parsed
+	if x.Keep == api.KeepOld {
+		x.Forward, x.Reverse = x.Reverse, x.Forward
+	}
 	for it := x.Forward.Iter(); it.Next(); {
 		c.gained = append(c.gained, string(it.Key()))
 	}
 	c.moves = map[string][]string{}
-	for it := x.Reverse.Iter(); it.Next() && x.Keep == api.KeepNew; {
+	for it := x.Reverse.Iter(); it.Next() && x.Keep != api.KeepBoth; {
 		c.removed = append(c.removed, string(it.Key()))
 		c.moves[string(it.Key())] = nil // setting the expansion checks the access policy
 	}
@@ -151,9 +154,9 @@ func (c *fieldChanges) dependents(v *placement.View, coll *placement.Collection,
 	if p, err := access.Parse(engine.PolicyBody(v, coll.Name, api.PolicyAccess)); err == nil {
 		c.copied = c.exposed(p)
 		for _, field := range c.copied {
-			all = append(all, api.Dependent{What: policyWhat, Field: field, Renamed: true})
+			all = append(all, api.Dependent{What: api.DependentPolicy, Field: field, Renamed: true})
 		}
-		add(policyWhat, slices.DeleteFunc(c.unprotected(p), func(field string) bool { return slices.Contains(c.copied, field) })...)
+		add(api.DependentPolicy, slices.DeleteFunc(c.unprotected(p), func(field string) bool { return slices.Contains(c.copied, field) })...)
 	}
 	for _, view := range viewsOn(v, coll.Name) {
 		addText(view.what, view.pipeline)
@@ -226,8 +229,6 @@ func (c *fieldChanges) exposed(p *access.Policy) (fields []string) {
 func exposes(p *access.Policy, field string, to []string) bool {
 	return slices.ContainsFunc(to, func(to string) bool { return p.Derives(to, field) != nil })
 }
-
-const policyWhat = "access policy"
 
 func indexWhat(name string) string      { return "index " + name }
 func referenceWhat(field string) string { return "reference " + field }

@@ -59,6 +59,11 @@ func planSteps(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest
 	case len(req.Steps) > maxPlannedSteps || req.Samples > api.MaxPlanSamples:
 		return nil, api.Refuse(api.CodeTooManyItems, "%s: a plan has at most %d steps and %d samples", name, maxPlannedSteps, api.MaxPlanSamples)
 	}
+	for _, right := range []api.Rights{api.RightManage, api.RightRead, api.RightWrite} {
+		if err := s.Require(right, name); req.Needs&right != 0 && err != nil {
+			return nil, err
+		}
+	}
 	reply := &api.PlanStepsReply{Effects: make([]api.StepEffect, len(req.Steps)), Constraints: true, Hooked: v.IsHooked(name)}
 	trials := make([]trial, len(req.Steps))
 	for i := range trials {
@@ -68,27 +73,36 @@ func planSteps(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest
 			return reply, nil
 		}
 	}
-	if !req.Scan {
+	if !req.Scan && !req.Catalog {
 		return reply, nil
 	}
 	// A rejection may quote the schema, and the counts are of the whole collection.
-	if e, denied := errors.AsType[*api.Error](s.Require(api.RightRead, name)); denied {
-		return nil, e
+	rights := api.RightRead
+	if !req.Scan {
+		rights |= api.RightManage
+	}
+	if err := s.Require(rights, name); err != nil {
+		return nil, err
 	}
 	c, ok := v.Collection(name)
 	if !ok {
 		return nil, placement.NotFound(v, name)
 	}
-	if e := checkCatalog(v, c, req.Steps, trials); e != nil {
+	if e := checkCatalog(s.Engine(), v, c, req.Steps, trials); e != nil {
 		return nil, e
 	}
 	catalog := newPlannedCatalog(c)
 	for i := range trials {
-		catalog.describe(v, &req.Steps[i], trials, i)
+		if e := catalog.describe(v, &req.Steps[i], trials, i); e != nil {
+			return nil, e
+		}
 		trials[i].hooks = s.Engine().HooksFrom(engine.StageDerive).For(trials[i].collection, hook.User)
 		if err := trials[i].loadKept(ctx, s); err != nil {
 			return nil, err
 		}
+	}
+	if !req.Scan {
+		return reply, nil
 	}
 	if err := tryPage(ctx, s, req, trials, reply); err != nil {
 		return nil, s.Engine().ToReadError(err, router.Subject{Collection: name})
@@ -246,7 +260,7 @@ func (t *trial) fail(id string, cause *api.Error, samples uint64) *api.StepSampl
 func (t *trial) countDependents(old, next doc.Raw) {
 	for i := range t.Dependents {
 		d := &t.Dependents[i]
-		exposed := d.What == policyWhat && slices.Contains(t.copied, d.Field) && !next.Equal(old) // also if it stays
+		exposed := d.What == api.DependentPolicy && slices.Contains(t.copied, d.Field) && !next.Equal(old) // also if it stays
 		if hasField(next, d.Field) && !exposed {
 			d.Left++
 		} else if hasField(old, d.Field) {

@@ -286,6 +286,11 @@ func describeView(ctx context.Context, s *engine.Session, name string, now hlc.T
 	case checkpoint.Basis != basisOf(view, source):
 		return info, nil
 	case checkpoint.Error != "":
+		if failure := checkpoint.Failure; len(failure.Document) > 0 {
+			if corrected, err := failure.mayBeCorrected(ctx, s.Engine(), source); corrected || err != nil {
+				return info, err
+			}
+		}
 		info.State, info.Error = api.ViewFailed, checkpoint.Error
 		if s.Require(api.RightRead, source.Name) != nil {
 			info.Error = "the details require the read permission on " + source.Name

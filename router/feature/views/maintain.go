@@ -149,7 +149,7 @@ func (j *viewJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bo
 			j.released = true
 		}
 		run.Halted(part)
-		if corrected, err := j.mayBeCorrected(ctx, source, w.checkpoint.Failure); !corrected {
+		if corrected, err := w.checkpoint.Failure.mayBeCorrected(ctx, j.e, source); !corrected {
 			run.Wait(api.JobIdle, recoveryPoll)
 			return nil, false, err
 		}

@@ -46,18 +46,18 @@ func (j *viewJob) newFailure(on *api.Document, began hlc.Timestamp) viewFailure 
 }
 
 // mayBeCorrected reports whether the cause of a failure may be gone.
-func (j *viewJob) mayBeCorrected(ctx context.Context, source *placement.Collection, f viewFailure) (bool, error) {
-	node := j.e.NewSession(nil)
+func (f viewFailure) mayBeCorrected(ctx context.Context, e *engine.Engine, source *placement.Collection) (bool, error) {
+	node := e.NewSession(nil)
 	switch {
 	case f.Since == 0:
 		return true, nil
 	case len(f.Document) > 0:
 		d, err := node.Document(ctx, source.Name, string(f.Document))
 		return err == nil && (d == nil || d.UpdatedAt != f.Since), err
-	case uint64(j.e.Opts.Clock.Now()) < f.NotBefore:
+	case uint64(e.Opts.Clock.Now()) < f.NotBefore:
 		return false, nil
 	}
-	_, lag, err := follow.Lag(ctx, readerOf(node, source), follow.Position{Time: f.Since}, j.e.Opts.Clock)
+	_, lag, err := follow.Lag(ctx, readerOf(node, source), follow.Position{Time: f.Since}, e.Opts.Clock)
 	if router.CodeOf(err) == api.CodeHistoryExpired {
 		return true, nil
 	}

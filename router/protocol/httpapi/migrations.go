@@ -111,6 +111,11 @@ type checkedChange struct {
 	NoCheck bool `json:"noCheck,omitzero" doc:"Do not try the steps first"`
 }
 
+func (c *checkedChange) configure(m *migrate.Migrator) *migrate.Migrator {
+	m.NoCheck = c.NoCheck
+	return m
+}
+
 type applyRequest struct {
 	checkedChange
 	pendingMigrations
@@ -121,7 +126,7 @@ func applyMigrations(ctx context.Context, _ *call, db *client.DB, in *applyReque
 	if err != nil {
 		return nil, err
 	}
-	return completed(in.migrator(db).Up(ctx, files, migrate.UpOptions{To: in.To, Finish: in.Finish, NoCheck: in.NoCheck}))
+	return completed(in.configure(in.migrator(db)).Up(ctx, files, migrate.UpOptions{To: in.To, Finish: in.Finish}))
 }
 
 type finishRequest struct {
@@ -131,20 +136,17 @@ type finishRequest struct {
 }
 
 func finishMigrations(ctx context.Context, _ *call, db *client.DB, in *finishRequest) (*migrationSteps, error) {
-	if in.NoCheck {
-		return completed(in.migrator(db).FinishUnchecked(ctx, in.Number))
-	}
-	return completed(in.migrator(db).Finish(ctx, in.Number))
+	return completed(in.configure(in.migrator(db)).Finish(ctx, in.Number))
 }
 
 type undoRequest struct {
-	idempotent
+	checkedChange
 	migrationScope
 	To uint64 `json:"to" doc:"The number of the last migration to keep; 0 undoes all"`
 }
 
 func undoMigrations(ctx context.Context, _ *call, db *client.DB, in *undoRequest) (*migrationSteps, error) {
-	return completed(in.migrator(db).DownTo(ctx, in.To))
+	return completed(in.configure(in.migrator(db)).DownTo(ctx, in.To))
 }
 
 type acceptRequest struct {

@@ -1,7 +1,6 @@
 package migration
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,8 +22,14 @@ func (f *fixture) await(job client.JobInfo, err error) client.JobInfo {
 	return job
 }
 
+func (f *fixture) unchecked() *migrate.Migrator {
+	m := *f.m
+	m.NoCheck = true
+	return &m
+}
+
 func (f *fixture) upUnchecked(files []migrate.Migration) error {
-	_, err := f.m.Up(f.ctx, files, migrate.UpOptions{NoCheck: true})
+	_, err := f.unchecked().Up(f.ctx, files, migrate.UpOptions{})
 	return err
 }
 
@@ -102,15 +107,17 @@ func TestFailedExpansionLeavesWritesAsBefore(t *testing.T) {
 	f.must(nil, f.up(files))
 	_, err := f.m.Finish(f.ctx, 0)
 	f.fails(err, api.CodeDuplicateValue, "index name_1")
-	_, err = f.m.FinishUnchecked(f.ctx, 0)
+	_, err = f.unchecked().Finish(f.ctx, 0)
 	f.fails(err, api.CodeDuplicateValue, "name")
 	f.count(f.users, `{"$expr":{"$eq":["$name",{"$concat":["$first"," ","$last"]}]},"first":"Ada"}`, 300)
 	f.states(files, "expanded")
 
 	f.index(client.Index{Fields: []string{"last"}, Unique: true})
-	_, err = f.m.Down(f.ctx)
-	f.fails(err, api.CodeDuplicateValue, "last")
-	f.states(files, "expanded")
+	for _, m := range []*migrate.Migrator{f.m, f.unchecked()} {
+		_, err = m.Down(f.ctx)
+		f.fails(err, api.CodeDuplicateValue, "last")
+		f.states(files, "expanded")
+	}
 	for _, last := range []string{"One", "Two"} {
 		f.must(f.users.Put(f.ctx, last, client.D{"first": "New", "last": last}))
 	}
@@ -151,12 +158,7 @@ func (f *fixture) holdsHistory() bool {
 
 func TestFailedStepIsCorrectedInItsFile(t *testing.T) {
 	t.Parallel()
-	d, err := startNode(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = d.Shutdown(context.Background()) })
-	f := fixtureOn(t, d, 600)
+	f := ownFixture(t, 600)
 	f.must(f.users.Put(f.ctx, "odd", client.D{"n": "text"}))
 	mark := `- update: {collection: "@.users", update: {$inc: {marks: 1}}}` + "\n"
 	f.fails(f.upUnchecked(f.files(mark+increment)), api.CodeUpdateFailed, "odd")
@@ -279,6 +281,7 @@ func TestViewRecovers(t *testing.T) {
 	f.must(f.users.Put(f.ctx, "b", client.D{"key": "", "n": 0}))
 	reaches(api.ViewFailed, 4)
 	f.must(f.users.Put(f.ctx, "b", client.D{"key": "", "n": 2}))
+	f.must(f.db.AwaitView(f.ctx, view.Name()))
 	reaches(api.ViewCurrent, 6)
 	for i, name := range []string{".second", ".third", ".users"} {
 		f.must(f.db.RenameCollection(f.ctx, f.users.Name(), f.database+name))
@@ -335,9 +338,7 @@ func TestFirstStepIsCorrected(t *testing.T) {
 
 func TestMigrationKeepsHiddenFieldsHidden(t *testing.T) {
 	f := newFixture(t, 1)
-	policy, err := doc.Form2.FromJSON([]byte(`{"roles":{"*":{"read":{},"hidden":["name"]}}}`))
-	f.must(nil, err)
-	f.must(f.users.SetPolicy(f.ctx, api.PolicyChange{Kind: api.PolicyAccess, Body: policy}))
+	f.setPolicy(`{"roles":{"*":{"read":{},"hidden":["name"]}}}`)
 	for _, update := range []string{`{$rename: {name: open}}`, `[$set: {open: $name}]`, `[$replaceWith: {open: $$ROOT.name}]`} {
 		f.fails(f.up(f.files(`- update: {collection: "@.users", update: `+update+`}`)), api.CodeMigrationConflict, "the access policy uses name")
 	}

@@ -59,6 +59,16 @@ func newFixture(t *testing.T, users int) *fixture {
 	return fixtureOn(t, shared, users)
 }
 
+// ownFixture is for a test that needs a cluster of its own.
+func ownFixture(t *testing.T, users int) *fixture {
+	d, err := startNode(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = d.Shutdown(context.Background()) })
+	return fixtureOn(t, d, users)
+}
+
 func fixtureOn(t *testing.T, d *node.Dev, users int) *fixture {
 	f := &fixture{T: t, ctx: t.Context(), database: fmt.Sprint("db", databases.Add(1))}
 	f.db = f.dial(d)

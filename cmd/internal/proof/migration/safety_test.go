@@ -1,7 +1,6 @@
 package migration
 
 import (
-	"context"
 	"encoding/json"
 	"strings"
 	"testing"
@@ -121,22 +120,15 @@ func TestViewOfASourceThatGetsACollation(t *testing.T) {
 
 func TestMigrationsAfterAPromotion(t *testing.T) {
 	t.Parallel()
-	var both []*fixture
-	for range 2 {
-		d, err := startNode(t.TempDir())
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { d.Shutdown(context.Background()) })
-		both = append(both, fixtureOn(t, d, 1))
-	}
-	primary, standby := both[0], both[1]
+	primary, standby := ownFixture(t, 1), ownFixture(t, 1)
 	standby.database, standby.users = primary.database, standby.db.Collection(primary.users.Name())
 	standby.m = standby.migrator(nil)
 	ctx, files := t.Context(), primary.files(increment, increment)
 	primary.must(nil, standby.db.LinkFrom(ctx, primary.db, "dr", client.LinkSpec{All: true, Standby: true}))
 	primary.must(standby.db.AwaitLink(ctx, primary.db, "dr"))
 	primary.must(nil, primary.up(files[:1]))
+	standby.fails(standby.up(files), api.CodeWriteRejected, "standby")
+	standby.states(files, "pending, pending")
 
 	standby.must(nil, standby.db.Switchover(ctx, primary.db, "dr", client.SwitchoverOptions{}))
 	standby.must(nil, standby.up(files[:1]))

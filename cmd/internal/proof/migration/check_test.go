@@ -1,0 +1,102 @@
+package migration
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/migrate"
+)
+
+func (f *fixture) setPolicy(text string) {
+	f.Helper()
+	policy, err := doc.Form2.FromJSON([]byte(text))
+	f.must(nil, err)
+	f.must(f.users.SetPolicy(f.ctx, api.PolicyChange{Kind: api.PolicyAccess, Body: policy}))
+}
+
+func TestUpChecksTheCatalogFirst(t *testing.T) {
+	f := newFixture(t, 3)
+	f.index(client.Index{Name: "taken", Fields: []string{"name"}})
+	f.must(nil, f.users.AddReference(f.ctx, client.Reference{Field: "boss", To: f.users.Name()}))
+	f.must(nil, f.users.AwaitReference(f.ctx, "boss"))
+	view := client.View{Name: f.database + ".copy", On: f.users.Name(), Pipeline: json.RawMessage(`[{"$match":{}}]`)}
+	f.must(nil, f.db.CreateMaterializedView(f.ctx, view))
+	f.must(f.db.AwaitView(f.ctx, view.Name))
+	before := f.contents()
+	for _, tc := range []struct {
+		step string
+		code api.Code
+		text string
+	}{
+		{`- createIndex: {collection: "@.users", fields: [n], name: taken}`, api.CodeIndexExists, "another index taken"},
+		{`- createIndex: {collection: "@.users", fields: [name]}`, api.CodeIndexExists, "taken is the same"},
+		{`- createIndex: {collection: "@.copy", fields: [name], unique: true}`, api.CodeBadIndex, "materialized view"},
+		{`- createIndex: {collection: "@.copy", fields: [at], ttl: 1h}`, api.CodeBadIndex, "materialized view"},
+		{`- dropIndex: {collection: "@.users", name: boss_1}`, api.CodeReferenceViolation, "needs the index boss_1"},
+	} {
+		f.fails(f.up(f.files(increment, tc.step)), tc.code, tc.text)
+		f.unchanged(before)
+	}
+	f.must(nil, f.up(f.files(`- createIndex: {collection: "@.users", fields: [name], name: taken}
+- dropIndex: {collection: "@.users", name: taken}
+- createIndex: {collection: "@.users", fields: [boss, n], name: taken}
+- dropIndex: {collection: "@.users", name: boss_1}`)))
+}
+
+func TestDownChecksFirst(t *testing.T) {
+	f := newFixture(t, 20)
+	files := f.files(`- update: {collection: "@.users", update: {$inc: {n: 1}}, reverse: {update: {$inc: {n: -1}}}}
+- setSchema: {collection: "@.users", validator: {n: {$gt: 0}}}
+- createIndex: {collection: "@.users", fields: [name]}
+- renameCollection: {collection: "@.users", to: "@.people"}`)
+	f.must(nil, f.up(files))
+	people := f.db.Collection(f.database + ".people")
+	f.must(people.Put(f.ctx, "odd", client.D{"n": []int{1}}))
+	_, err := f.m.Down(f.ctx)
+	f.fails(err, api.CodeUpdateFailed, "odd")
+	f.states(files, "applied")
+	f.must(people.Delete(f.ctx, "odd"))
+	f.must(f.m.Down(f.ctx))
+	f.count(f.users, `{"n":0}`, 20)
+
+	f.setPolicy(`{"roles":{"*":{"read":{},"hidden":["name","secret"]}}}`)
+	f.must(nil, f.up(f.files(`- update: {collection: "@.users", update: {$rename: {name: secret}}, reverse: {update: {$rename: {secret: name}}}}`)))
+	f.setPolicy(`{"roles":{"*":{"read":{},"hidden":["secret"]}}}`)
+	_, err = f.m.Down(f.ctx)
+	f.fails(err, api.CodeMigrationConflict, "the access policy uses secret")
+
+	// An index on the new field is no reason to delay an undo.
+	f.setPolicy(`{"roles":{"*":{"read":{},"hidden":["name","secret"]}}}`)
+	f.index(client.Index{Fields: []string{"secret"}})
+	f.must(f.m.Down(f.ctx))
+}
+
+func TestDownAfterASwap(t *testing.T) {
+	f := newFixture(t, 1)
+	other := f.db.Collection(f.database + ".other")
+	f.must(other.Put(f.ctx, "0", client.D{"n": 7}))
+	files := f.files(increment)
+	f.must(nil, f.up(files))
+	f.must(nil, f.db.SwapCollections(f.ctx, f.users.Name(), other.Name()))
+	_, err := f.m.Down(f.ctx)
+	f.fails(err, api.CodeMigrationConflict, "swap them back")
+	f.states(files, "applied")
+}
+
+func TestSchemaStepWarnsOfAMisspelling(t *testing.T) {
+	f := newFixture(t, 1)
+	files := f.files(`- setSchema: {collection: "@.users", jsonSchema: {requierd: [name]}}`)
+	plan, err := f.m.Plan(f.ctx, files, migrate.PlanOptions{})
+	f.must(nil, err)
+	events, err := f.m.Up(f.ctx, files, migrate.UpOptions{})
+	f.must(nil, err)
+	for _, report := range []any{plan, events} {
+		if text, _ := json.Marshal(report); !strings.Contains(string(text), "did you mean required") {
+			t.Errorf("no warning in %s", text)
+		}
+	}
+}
