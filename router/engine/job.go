@@ -96,7 +96,7 @@ type submittedJob struct {
 func (s submittedJob) Spec() jobs.Spec {
 	return jobs.Spec{
 		ID: s.job.ID, Collection: s.job.Collection, Description: s.job.Description, Groups: jobs.Cluster,
-		Revision: fmt.Sprint(s.job.Run, s.job.State), Rest: 1, BusyRest: 2.5,
+		Revision: fmt.Sprint(s.job.Run, s.job.State), Rest: 1, BusyRest: 2,
 	}
 }
 

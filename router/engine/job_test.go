@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // jobCluster has the collection "items", whose documents are {n: 0}, and the job "count", which
@@ -24,6 +26,8 @@ type jobCluster struct {
 	// before runs at the start of each batch, and its error is the batch's. It is set before a job runs.
 	before   func(*Batch) error
 	rejected func(context.Context, *Batch, *api.Error) error
+	// independent is Visit.Independent.
+	independent bool
 }
 
 func newJobCluster(t *testing.T, docs int) *jobCluster {
@@ -34,7 +38,7 @@ func newJobCluster(t *testing.T, docs int) *jobCluster {
 			return "items", "count", s.Require(api.RightWrite, "items")
 		},
 		Run: func(ctx context.Context, j *Job) error {
-			return j.Visit(ctx, Visit{Collection: "items", Filter: j.Args, Batch: c.increment, Rejected: c.rejected})
+			return j.Visit(ctx, Visit{Collection: "items", Filter: j.Args, Batch: c.increment, Rejected: c.rejected, Independent: c.independent})
 		},
 	}
 	for _, id := range c.Ids {
@@ -174,6 +178,34 @@ func TestJobUnderForegroundWrites(t *testing.T) {
 	c.checkVisitedOnce("")
 	if all := fmt.Sprint(c.bodies("items", 0)); !strings.Contains(all, `"other":9`) {
 		t.Error("foreground writes were lost")
+	}
+}
+
+func TestIndependentBatchesShareATimestamp(t *testing.T) {
+	const docs = 8 * VisitDocs
+	c := newJobCluster(t, docs)
+	c.independent = true
+	var times []hlc.Timestamp
+	c.before = func(b *Batch) error {
+		if times = append(times, b.Tx.Timestamp()); len(times) != 2 {
+			return nil
+		}
+		for i := range docs { // the third batch has the timestamp of the second, and reads outdated versions
+			if id := fmt.Sprint("d", i); !slices.ContainsFunc(b.Docs, func(d api.Document) bool { return d.ID == id }) {
+				c.One("n2", "items", api.WriteItem{Op: api.OpUpdate, ID: id, Body: routertest.Value(t, `{"$inc":{"other":1}}`)})
+			}
+		}
+		return nil
+	}
+	if err := c.attempt(0, c.submit(countAll)); err != nil {
+		t.Fatal(err)
+	}
+	c.checkVisitedOnce("")
+	if n := strings.Count(fmt.Sprint(c.bodies("items", 0)), `"other":1`); n != docs-VisitDocs {
+		t.Errorf("%d documents have the foreground's write", n)
+	}
+	if distinct := len(slices.Compact(slices.Clone(times))); distinct == len(times) {
+		t.Errorf("%d batches have as many timestamps", distinct)
 	}
 }
 

@@ -25,6 +25,9 @@ const (
 	GetDocs = 32
 	// busyVisitDocs bounds a batch while the node serves clients.
 	busyVisitDocs = 64
+	// sharedBatches and sharedTime bound the batches that read at one timestamp. See Visit.Independent.
+	sharedBatches = 32
+	sharedTime    = time.Second
 	// visitSaveEvery is how often batches that write nothing store the checkpoint.
 	visitSaveEvery = time.Second
 )
@@ -44,6 +47,9 @@ type Visit struct {
 	// At reads the documents as of a timestamp, under a history lease. Zero reads the current versions,
 	// and the commit validates them.
 	At hlc.Timestamp
+	// Independent says that Batch reads nothing that earlier batches write, so several may read at one timestamp.
+	// A new one costs two requests to every shard group.
+	Independent bool
 	// Batch buffers the writes for some documents in b.Tx. It may be called again for the same documents,
 	// in smaller batches, but only one call commits.
 	Batch func(ctx context.Context, b *Batch) error
@@ -67,9 +73,33 @@ type visitor struct {
 	rejection *api.Error
 	first     api.Document // of the last batch
 
+	shared sharedTimestamp
+
 	catalog    uint64                // the catalog's version before the current batch
 	collection *placement.Collection // as of that batch
 	listed     []scanPosition        // of IDs, in the order of a scan
+}
+
+// sharedTimestamp is the read timestamp of some batches. The older it is, the more likely is a conflict, so each
+// timestamp serves twice as many batches as the previous one, and after a failure only one.
+type sharedTimestamp struct {
+	at          hlc.Timestamp
+	taken       time.Time
+	used, limit int
+}
+
+// timestamp returns the read timestamp of the next batch.
+func (x *visitor) timestamp(ctx context.Context) (hlc.Timestamp, error) {
+	s := &x.shared
+	if !x.Independent || s.used == s.limit || time.Since(s.taken) > sharedTime {
+		now, err := x.j.latest(ctx)
+		if err != nil {
+			return 0, err
+		}
+		*s = sharedTimestamp{at: now, taken: time.Now(), limit: min(max(2*s.used, 1), sharedBatches)}
+	}
+	s.used++
+	return s.at, nil
 }
 
 // scanPosition orders documents as a visit does.
@@ -108,9 +138,14 @@ func (j *Job) Visit(ctx context.Context, v Visit) error {
 		e, _ := errors.AsType[*api.Error](err)
 		_, failedQuery := errors.AsType[*query.Error](err)
 		conflict := e != nil && router.IsConflict(e.Code)
+		stale := x.shared.used > 1
+		if err != nil {
+			x.shared = sharedTimestamp{}
+		}
 		switch {
 		case err == nil:
 			x.size, x.lock, x.rejection, backoff = min(2*x.size, VisitDocs), false, nil, router.Backoff{}
+		case stale: // only a failure on the current versions counts
 		case e != nil && e.Code == api.CodeCollectionNotFound && x.wasRenamed(ctx):
 			if !backoff.Wait(ctx, retryTime) {
 				return err
@@ -225,7 +260,7 @@ func (x *visitor) batch(ctx context.Context) (read int, err error) {
 	if err := x.follow(ctx); err != nil {
 		return 0, err
 	}
-	now, err := j.latest(ctx)
+	now, err := x.timestamp(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -44,6 +44,14 @@ func (t *Throttle) Rest(step time.Duration, least float64) time.Duration {
 	return min(time.Duration(least*float64(step)), maxRest)
 }
 
+// RestIfBusy is Rest for work that does not rest on an idle node.
+func (t *Throttle) RestIfBusy(step time.Duration, least float64) time.Duration {
+	if rest := t.Rest(step, least); t.Busy() {
+		return rest
+	}
+	return 0
+}
+
 // Busy reports whether the node served clients in the last window that Rest has sampled. A request may wait
 // for a whole step, which no rest changes, so a job then takes short ones.
 func (t *Throttle) Busy() bool {

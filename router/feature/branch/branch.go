@@ -177,7 +177,7 @@ func runBranch(ctx context.Context, j *engine.Job) error {
 			return err
 		}
 		insert := func(ctx context.Context, batch *engine.Batch) error { return b.insert(ctx, batch, b.temporary(name)) }
-		if err := j.Visit(ctx, engine.Visit{Collection: name, At: at, Dropped: true, Batch: insert}); err != nil {
+		if err := j.Visit(ctx, engine.Visit{Collection: name, At: at, Dropped: true, Independent: true, Batch: insert}); err != nil {
 			return err
 		}
 		if err := b.step(ctx, name, b.copyIndexes); err != nil {

@@ -139,7 +139,7 @@ func runMigrationUpdate(ctx context.Context, j *engine.Job) error {
 	if err != nil {
 		return err
 	}
-	if err := j.Visit(ctx, engine.Visit{Collection: u.Collection, Filter: u.Filter, IDs: ids, Batch: u.updateBatch}); err != nil {
+	if err := j.Visit(ctx, engine.Visit{Collection: u.Collection, Filter: u.Filter, IDs: ids, Independent: true, Batch: u.updateBatch}); err != nil {
 		return err
 	}
 	return j.Step(ctx, advance(api.ReceiptStarted, api.ReceiptDone))
@@ -191,7 +191,7 @@ func runReshape(ctx context.Context, j *engine.Job) error {
 		return e
 	}
 	expansions := hook.NewCache(api.PolicyExpansion, expand.Parse)
-	return j.Visit(ctx, engine.Visit{Collection: name, Batch: func(ctx context.Context, b *engine.Batch) error {
+	return j.Visit(ctx, engine.Visit{Collection: name, Independent: true, Batch: func(ctx context.Context, b *engine.Batch) error {
 		_, c, e := j.Engine().LookupCollection(ctx, b.Collection)
 		if e != nil {
 			return e

@@ -23,6 +23,8 @@ const (
 	// planDocs and planTime end one page of a plan.
 	planDocs = 10_000
 	planTime = time.Second
+	// planBusyRest is how many times longer a plan rests than it works while the node serves clients.
+	planBusyRest = 2
 	// maxPlannedSteps bounds the steps of a request, and planSampleBytes the samples of a response.
 	maxPlannedSteps = 4096
 	planSampleBytes = 4 << 20
@@ -127,7 +129,7 @@ func (t *trial) loadKept(ctx context.Context, s *engine.Session) error {
 // tryPage tries the steps on the documents after req.After.
 func tryPage(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest, trials []trial, reply *api.PlanStepsReply) error {
 	limits := s.Engine().Limits(s.Engine().Opts.Placement.View())
-	started, room, values := time.Now(), planSampleBytes, 0
+	started, rested, room, values := time.Now(), time.Now(), planSampleBytes, 0
 	for d, err := range s.Documents(ctx, api.FindRequest{Collection: req.Collection, After: req.After, ByID: true, Limit: planDocs}) {
 		if err != nil {
 			return err
@@ -149,6 +151,10 @@ func tryPage(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest, 
 			values += t.noteValues(d) + t.noteLinks(d.ID, old, d.Body)
 		}
 		reply.Examined++
+		if reply.Examined%engine.VisitDocs == 0 {
+			router.Pause(ctx, s.Engine().Jobs.Throttle.RestIfBusy(time.Since(rested), planBusyRest))
+			rested = time.Now()
+		}
 		if reply.Examined == planDocs || values >= planValues || time.Since(started) > planTime {
 			reply.Next = d.ID
 			break
