@@ -90,7 +90,8 @@ func TestMongoWrites(t *testing.T) {
 	const rounds = 60
 	expect(t, ask(`{"createIndexes":"c","indexes":[{"key":{"k":1},"name":"k"}],"$db":"shop"}`), `"ok":1.0`)
 	expect(t, ask(`{"createIndexes":"u","indexes":[{"key":{"k":1},"name":"k_1","unique":true}],"$db":"shop"}`), `"ok":1.0`)
-	expect(t, s.write(`{"insert":"c","documents":[`+list(`{"_id":%[1]d,"k":%[1]d}`, 1, 2000)+`]}`), `"n":2000`)
+	// Without a session, or it would be one transaction. If that took a second to resolve, recovery would log an entry for each partition.
+	expect(t, ask(`{"insert":"c","documents":[`+list(`{"_id":%[1]d,"k":%[1]d}`, 1, 2000)+`],"$db":"shop"}`), `"n":2000`)
 
 	// A client that is alone never conflicts, not with its own session record either.
 	for _, tc := range []struct {
