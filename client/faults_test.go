@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -473,6 +474,26 @@ func TestWhereTheTimeWent(t *testing.T) {
 		t.Errorf("nobody there: %v", err)
 	}
 	t.Log(err)
+}
+
+// lateContext ends some time after its deadline, as on a busy machine.
+type lateContext struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c lateContext) Deadline() (time.Time, bool) { return c.deadline, true }
+
+func TestNoAttemptAfterTheDeadline(t *testing.T) {
+	c := newCluster(t, 1, 1)
+	db := c.dial(t)
+	c.faults(func(_ *server, r *wire.Request) fault { return fault{hang: r.Kind == api.KindCollection} })
+	ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
+	defer cancel()
+	_, err := db.Collection("docs").Put(lateContext{ctx, time.Now().Add(200 * time.Millisecond)}, "x", client.D{})
+	if err == nil || regexp.MustCompile(`after \d+ attempts`).MatchString(err.Error()) {
+		t.Error(err)
+	}
 }
 
 // The same in a bulk, where some are done under their first ID.

@@ -91,18 +91,18 @@ func (t *try) release() {
 // responseMargin is the time before its deadline in which a write that has waited for a second is not sent again.
 const responseMargin = 100 * time.Millisecond
 
-// tooLate reports whether a write that is certainly not applied should not be sent any more. An attempt that
-// is in flight at the deadline would make its outcome unknown. The margin is at most a tenth of the time spent.
+// tooLate reports whether a request should not be sent any more. A write that is certainly not applied keeps a margin, of
+// at most a tenth of the time spent: an attempt that is in flight at the deadline would make its outcome unknown.
 func (t *try) tooLate(ctx context.Context) bool {
-	if !t.mutates || t.lost {
-		return false
-	}
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return false
 	}
-	spent := time.Since(t.start)
-	return deadline.Sub(t.start)-spent < min(responseMargin, spent/10)
+	left := time.Until(deadline)
+	if !t.mutates || t.lost {
+		return left <= 0 // the context's timer may fire later
+	}
+	return left < min(responseMargin, time.Since(t.start)/10)
 }
 
 // place is where an attempt goes.

@@ -25,6 +25,8 @@ type Options struct {
 	Dir string
 	// Nodes, Shards and Replicas are the cluster's. Zero means 3, 4 and 3.
 	Nodes, Shards, Replicas int
+	// AutoGroups ignores Shards, and lets the cluster choose their number.
+	AutoGroups bool
 	// Site is where the nodes live; the cluster closes it. Nil: Loopback.
 	Site Site
 	// SmallDisks is how many nodes have a disk of their own that can be filled,
@@ -92,8 +94,11 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 			return nil, err
 		}
 	}
-	if _, err := c.Command(ctx, "cluster", "init", "--nodes", c.Addrs(),
-		"--shards", strconv.Itoa(o.Shards), "--replicas", strconv.Itoa(o.Replicas)); err != nil {
+	args := []string{"cluster", "init", "--nodes", c.Addrs(), "--replicas", strconv.Itoa(o.Replicas)}
+	if !o.AutoGroups {
+		args = append(args, "--shards", strconv.Itoa(o.Shards))
+	}
+	if _, err := c.Command(ctx, args...); err != nil {
 		return nil, fmt.Errorf("%w\n%s", err, c.LogTails(20))
 	}
 	return c, c.WaitReady(ctx)

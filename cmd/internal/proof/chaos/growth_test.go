@@ -20,6 +20,50 @@ import (
 
 var growthRate = flag.Int("growth", 400, "writes a second beside which BenchmarkGrowthWait changes the cluster")
 
+// TestGrowthFromOneGroup adds a fourth node to a cluster with the default settings, which then adds shard groups by
+// itself. No request fails meanwhile, and the history of the clients is correct.
+func TestGrowthFromOneGroup(t *testing.T) {
+	c := start(t, Options{AutoGroups: true})
+	ctx, db := within(t, 10*time.Minute), dial(t, c)
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	w := &pacedWriters{writers: writers{docs: db.Collection("documents"), n: 5000, pad: randomText(2000)}}
+	for i := range w.n {
+		w.ids = append(w.ids, documentID(i))
+	}
+	must(w.fill(ctx, db))
+	top, err := db.Topology(ctx)
+	if err != nil || len(top.Groups) != 1 {
+		t.Fatalf("the cluster begins as %+v, %v", top, err)
+	}
+	workloads := []string{"register", "bank", "query", "unique"}
+	load, err := StartLoad(ctx, c.URL(), LoadOptions{Seed: choices(t).Uint64(), Pace: 10 * time.Millisecond, Workloads: workloads})
+	must(err)
+	defer load.Stop()
+	stop := w.start(ctx, 8, 200)
+	defer stop()
+
+	n, err := c.Add()
+	must(err)
+	must(c.AwaitJoining(ctx, n))
+	_, err = c.Command(ctx, "cluster", "add", n.ID, "--wait", "5m")
+	must(err)
+	for len(top.Groups) < len(c.Nodes) || len(top.Moves) > 0 {
+		must(errors.Join(w.progress(ctx, 50), load.Progress(ctx, 10)))
+		top, err = db.Topology(ctx)
+		must(err)
+	}
+	must(errors.Join(w.progress(ctx, 200), stop()))
+	load.Stop()
+	report, err := load.Judge(ctx, t.ArtifactDir())
+	must(err)
+	t.Logf("%d groups after %d updates; %v", len(top.Groups), w.done.Load(), report)
+}
+
 // BenchmarkGrowthWait loads the cities and has clients update them at a steady pace. Meanwhile the
 // cluster goes from 8 to 12 shard groups, from 3 to 5 nodes, and to 6 groups. It prints
 // how long the clients waited in each phase, and fails if one of them got an error.
