@@ -6279,6 +6279,8 @@ func (m *PlanStep) decode(r *reader) {
 func (m *PlanStepsReply) AppendTo(dst []byte) []byte {
 	n := 3
 	switch {
+	case m.CappedBytes != 0:
+		n = 6
 	case m.Hooked:
 		n = 5
 	case m.Constraints:
@@ -6299,6 +6301,10 @@ func (m *PlanStepsReply) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendBool(dst, m.Hooked)
+	if n == 5 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.CappedBytes)
 	return dst
 }
 
@@ -6320,6 +6326,7 @@ func (m *PlanStepsReply) decode(r *reader) {
 	m.Next = strings.Clone(r.id())
 	m.Constraints = r.bool()
 	m.Hooked = r.bool()
+	m.CappedBytes = r.uint64()
 	r.close(outer)
 }
 
@@ -8583,6 +8590,10 @@ func (m *StageRun) decode(r *reader) {
 func (m *StepEffect) AppendTo(dst []byte) []byte {
 	n := 8
 	switch {
+	case m.BytesAfter != 0:
+		n = 13
+	case m.BytesBefore != 0:
+		n = 12
 	case len(m.Values) != 0:
 		n = 11
 	case len(m.Dependents) != 0:
@@ -8620,6 +8631,14 @@ func (m *StepEffect) AppendTo(dst []byte) []byte {
 	for i := range m.Values {
 		dst = m.Values[i].AppendTo(dst)
 	}
+	if n == 11 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.BytesBefore)
+	if n == 12 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.BytesAfter)
 	return dst
 }
 
@@ -8657,6 +8676,8 @@ func (m *StepEffect) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	m.BytesBefore = r.uint64()
+	m.BytesAfter = r.uint64()
 	r.close(outer)
 }
 

@@ -40,6 +40,8 @@ type PlanStepsReply struct {
 	Constraints bool `wire:"optional"`
 	// Hooked says that the hook of a plugin names the collection.
 	Hooked bool `wire:"optional"`
+	// CappedBytes is the collection's cap, or 0.
+	CappedBytes uint64 `wire:"optional"`
 }
 
 // StepEffect is what a step would do.
@@ -58,6 +60,9 @@ type StepEffect struct {
 	Dependents []Dependent `json:"dependents,omitempty" wire:"optional,items"`
 	// Values are the unique values that the documents hold after the step, if it may create or change one.
 	Values []PlannedValue `json:"-" wire:"optional,items"`
+	// BytesBefore and BytesAfter are the sizes of the documents, as a cap counts them.
+	BytesBefore uint64 `json:"-" wire:"optional"`
+	BytesAfter  uint64 `json:"-" wire:"optional"`
 }
 
 // Dependent is a part of the catalog that uses a field.

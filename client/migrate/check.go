@@ -1,9 +1,7 @@
 package migrate
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -303,49 +301,5 @@ func (c *catalog) add(ctx context.Context, file *Migration, a action) error {
 		}
 	}
 	c.actions = append(c.actions, a)
-	return nil
-}
-
-// checkHistory fails if the history that undoing a step needs has expired. actions are newest first.
-func (l *ledger) checkHistory(ctx context.Context, actions []action) error {
-	promoted, err := l.m.checkPromotion(ctx)
-	if err != nil {
-		return err
-	}
-	renamed := map[string]string{} // the current name, by the name at the step
-	for _, a := range actions {
-		s := &a.record.Steps[a.step]
-		if to := s.Step.text("to"); s.Step.Kind == RenameCollection && s.State == StepApplied {
-			renamed[s.Step.Collection] = cmp.Or(renamed[to], to)
-		}
-		if !s.restoresHistory() {
-			continue
-		}
-		now, err := l.m.db.DescribeCollection(ctx, l.m.name(cmp.Or(renamed[s.Step.Collection], s.Step.Collection)))
-		// A restore, a branch and a standby have the documents, but not the history of the step's job.
-		copied := max(client.Timestamp(now.CreatedAt), promoted) > s.Undo.Since
-		if err == nil && !copied && s.Undo.Number != 0 && now.ID != s.Undo.Number {
-			return conflict("%s, step %d (%s): another collection has got the name %s (rename or swap them back)",
-				a.record.Name, a.step+1, &s.Step, now.Name)
-		}
-		if err == nil && !copied { // a read of the past resolves the name as of then
-			_, err = l.m.db.Collection(l.m.name(s.Step.Collection)).CountWhere(ctx, client.D{}, client.AtTimestamp(s.Undo.Since), client.Limit(1))
-		}
-		if copied || errors.Is(err, client.ErrHistoryExpired) {
-			advice := fmt.Sprintf("add a reverse to the step and run idb migrate accept %d", a.record.Number)
-			switch s.State { // a reverse would also change the documents that do not have the update
-			case StepApplying:
-				advice = fmt.Sprintf("complete the step with idb migrate up or idb migrate accept %d --complete, so that a reverse can undo it", a.record.Number)
-			case StepUndoing:
-				advice = fmt.Sprintf("undo the rest yourself and run idb migrate accept %d --complete", a.record.Number)
-			}
-			return &client.Error{Code: api.CodeHistoryExpired, Op: "migrate", Collection: s.Step.Collection, Message: fmt.Sprintf(
-				"%s, step %d (%s): the previous versions, from %s, are no longer in the history (%s, or restore a backup)",
-				a.record.Name, a.step+1, &s.Step, s.Undo.Since.Time().UTC().Format(time.RFC3339), advice)}
-		}
-		if err = unless(err, api.CodeCollectionNotFound); err != nil { // a rename may be half undone
-			return err
-		}
-	}
 	return nil
 }

@@ -210,7 +210,7 @@ func (m *Migrator) release(ctx context.Context, steps []stepRecord) error {
 			_, _ = m.db.WaitJob(ctx, job.ID, nil)
 		}
 	}
-	return ctx.Err()
+	return nil
 }
 
 func (a *attempt) name() string                   { return a.m.name(a.Step.Collection) }
@@ -222,9 +222,8 @@ func (a *attempt) prepare(ctx context.Context) (err error) {
 	case Update, Expand:
 		if a.Step.Kind == Update {
 			a.Undo.Job = a.Job
-			a.Undo.Since, err = a.db.StrictNow(ctx)
 		}
-		if err == nil {
+		if a.Undo.Since, err = a.db.StrictNow(ctx); err == nil {
 			var info client.CollectionInfo
 			info, err = a.db.DescribeCollection(ctx, a.name())
 			a.Undo.Number = info.ID
@@ -313,7 +312,11 @@ func (a *attempt) undo(ctx context.Context) error {
 	case s.Kind == AddReference || s.Kind == DropReference:
 		return a.undoReference(ctx)
 	case s.Kind == Update:
-		return a.revert(ctx)
+		err := a.revert(ctx)
+		if err == nil {
+			a.event.Kept, err = a.m.countKept(ctx, a.keptPrefix())
+		}
+		return err
 	case s.Kind == Expand:
 		return a.reshape(ctx, api.KeepOld)
 	case s.Kind == SetSchema || s.Kind == RemoveSchema:
@@ -486,6 +489,10 @@ func (a *attempt) runJob(ctx context.Context, kind string, args any) (err error)
 func (x *execution) accept(ctx context.Context, s *stepRecord, next *Step, skip bool) error {
 	if s.State == StepApplying && !skip && !without(s.Step.Args, "reverse").Equal(without(next.Args, "reverse")) {
 		return conflict("the step is partly applied and cannot change (run idb migrate up, which undoes a failed step that has changed, or idb migrate down)")
+	}
+	if s.State == StepUndoing && !skip && !s.restoresHistory() && !s.Step.arg("reverse").Equal(next.arg("reverse")) {
+		return conflict("the step is partly undone, so its reverse cannot change " +
+			"(correct the document and run idb migrate down, or undo the rest yourself and run idb migrate accept --complete)")
 	}
 	if s.Step.Kind == Update && (s.State != StepUndoing || skip) {
 		s.Step.Args = without(s.Step.Args, "reverse")

@@ -41,16 +41,7 @@ func (l *ledger) checkKept(ctx context.Context, files []Migration, actions []act
 					a.record.Name, s.Collection)
 			}
 		}
-		unknown, err := l.m.countKept(ctx, keptIn(s.Collection))
-		for _, file := range files {
-			for i := 0; i < len(file.Steps) && unknown > 0 && err == nil; i++ {
-				if other := &file.Steps[i]; other.Kind == Update && other.Collection == s.Collection {
-					var n uint64
-					n, err = l.m.countKept(ctx, keptPrefix(file.Name, i, other))
-					unknown -= min(n, unknown)
-				}
-			}
-		}
+		unknown, err := l.m.countUnknownKept(ctx, files, s.Collection)
 		if err != nil {
 			return err
 		}
@@ -62,6 +53,21 @@ func (l *ledger) checkKept(ctx context.Context, files []Migration, actions []act
 		}
 	}
 	return nil
+}
+
+// countUnknownKept counts the documents of a collection that keep the change of a step which no file has.
+func (m *Migrator) countUnknownKept(ctx context.Context, files []Migration, collection string) (uint64, error) {
+	unknown, err := m.countKept(ctx, keptIn(collection))
+	for _, file := range files {
+		for i := 0; i < len(file.Steps) && unknown > 0 && err == nil; i++ {
+			if s := &file.Steps[i]; s.Kind == Update && s.Collection == collection {
+				var n uint64
+				n, err = m.countKept(ctx, keptPrefix(file.Name, i, s))
+				unknown -= min(n, unknown)
+			}
+		}
+	}
+	return unknown, err
 }
 
 // acceptKept forgets the kept documents of a file's steps, or if there are none, all of its collections.

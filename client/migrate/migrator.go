@@ -38,6 +38,8 @@ type Event struct {
 	// Job is the latest state of the step's job, if it has one. After Down, its Skipped documents were
 	// changed since the step and have not been restored.
 	Job *client.JobInfo `json:"job,omitempty"`
+	// Kept is how many documents have the change of an update after its undo, also from earlier runs.
+	Kept uint64 `json:"kept,omitempty"`
 	// Rollback says that the event is of the return to the previous state after a failure.
 	Rollback bool `json:"rollback,omitempty"`
 	// Warnings describe what looks wrong in a step that is being applied, such as a misspelled keyword of a schema.
@@ -160,6 +162,8 @@ func (x *execution) execute(ctx context.Context, actions []action, noCheck bool)
 		switch a := actions[i]; {
 		case a.finish:
 			err = x.finish(ctx, a.record, a.step)
+		case a.reopen:
+			err = x.reopen(ctx, a.record, a.step)
 		case a.undo:
 			err = x.undo(ctx, a.record, a.step)
 		default:
@@ -206,14 +210,7 @@ func (m *Migrator) Down(ctx context.Context) ([]Event, error) {
 // It also fails first if a reverse would fail on a document, or would take a field from the access policy.
 func (m *Migrator) DownTo(ctx context.Context, number uint64) ([]Event, error) {
 	return m.run(ctx, true, func(x *execution) error {
-		var actions []action
-		for _, r := range slices.Backward(x.records) {
-			for i, s := range slices.Backward(r.Steps) {
-				if r.Number > number && s.State != StepPending {
-					actions = append(actions, action{record: r, step: i, undo: true})
-				}
-			}
-		}
+		actions := x.undoActions(number)
 		err := x.checkDatabases(actions)
 		if err == nil {
 			err = x.checkHistory(ctx, actions)
@@ -272,6 +269,7 @@ type action struct {
 	step   int
 	finish bool
 	undo   bool
+	reopen bool // with undo: only the finish of an expansion is undone
 }
 
 // begun reports whether the action continues a step that may have had a part of its effect.

@@ -35,6 +35,8 @@ type PlannedStep struct {
 	// nor is a step that has begun, nor any later step of its collection.
 	Counted  bool     `json:"counted"`
 	Warnings []string `json:"warnings,omitempty"` // as in Event
+	// Evicts reports that the documents of a capped collection would grow beyond its cap.
+	Evicts bool `json:"evicts,omitempty"`
 	api.StepEffect
 }
 
@@ -47,6 +49,9 @@ func (s *PlannedStep) Problem() error {
 			message += fmt.Sprintf(", such as %q: %s", s.Samples[i].ID, s.Samples[i].Error)
 		}
 		return &client.Error{Code: cmp.Or(s.Code, api.CodeUpdateFailed), Op: "migrate", Message: message + " (correct the documents or the step)"}
+	}
+	if s.Evicts {
+		return conflict("%s: the collection would exceed its cap, and delete its oldest documents (raise the cap, or accept that with --no-check)", where)
 	}
 	if len(s.Dependents) == 0 {
 		return nil
@@ -177,7 +182,7 @@ func (p *planner) add(ctx context.Context, t trial, effect *PlannedStep) error {
 	switch t.Kind {
 	case RenameCollection:
 		p.named[t.text("to")], p.named[t.Collection] = sc, &scan{uncertain: sc.uncertain}
-		return p.m.checkHook(ctx, sc.request.Collection, effect)
+		return p.m.checkRename(ctx, sc.request.Collection, effect)
 	case DropIndex:
 		sc.drop("index " + t.text("name"))
 	case DropReference:
@@ -199,14 +204,23 @@ func (p *planner) add(ctx context.Context, t trial, effect *PlannedStep) error {
 	return nil
 }
 
-// checkHook makes the hook of a plugin a dependent of a rename, because it stays with the old name.
-func (m *Migrator) checkHook(ctx context.Context, collection string, s *PlannedStep) error {
+// checkRename finds what stays with the old name. The hook of a plugin is a dependent, and a view gets a warning.
+func (m *Migrator) checkRename(ctx context.Context, collection string, s *PlannedStep) error {
 	if collection == "" { // an earlier step creates it
 		return nil
 	}
 	reply, err := m.db.PlanSteps(ctx, &api.PlanStepsRequest{Collection: collection})
-	if err == nil && reply.Hooked {
+	if err != nil {
+		return err
+	}
+	if reply.Hooked {
 		s.Dependents = []api.Dependent{{What: "hook of a plugin", Field: collection}}
+	}
+	views, err := m.db.Views(ctx)
+	for _, v := range views {
+		if v.On == collection {
+			s.Warnings = append(s.Warnings, fmt.Sprintf("the view %s keeps reading the name %s", v.Name, collection))
+		}
 	}
 	return err
 }
@@ -244,6 +258,7 @@ func (sc *scan) run(ctx context.Context, m *Migrator, progress func(string, uint
 		for i := range reply.Effects {
 			if r := sc.results[i]; reply.Constraints || r.Kind != CreateIndex {
 				r.add(&reply.Effects[i], int(sc.request.Samples))
+				r.Evicts = reply.CappedBytes > 0 && r.BytesAfter > max(r.BytesBefore, reply.CappedBytes)
 			} else {
 				r.Counted = false
 			}
@@ -288,6 +303,8 @@ func (r *result) add(page *api.StepEffect, samples int) {
 	r.Changed += page.Changed
 	r.Failed += page.Failed
 	r.Lossy += page.Lossy
+	r.BytesBefore += page.BytesBefore
+	r.BytesAfter += page.BytesAfter
 	r.Code = cmp.Or(r.Code, page.Code)
 	for _, d := range page.Dependents {
 		i := slices.IndexFunc(r.dependents, func(e api.Dependent) bool { return e.What == d.What && e.Field == d.Field })

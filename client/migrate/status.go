@@ -75,6 +75,7 @@ func (m *Migrator) Status(ctx context.Context, files []Migration) ([]Status, err
 	}
 	all := l.status(files)
 	kept, err := m.countKept(ctx, keptRecords)
+	described := map[string]bool{}
 	for i := 0; err == nil && i < len(all); i++ {
 		err = m.countRemaining(ctx, &all[i])
 		r := l.record(all[i].Number)
@@ -82,7 +83,7 @@ func (m *Migrator) Status(ctx context.Context, files []Migration) ([]Status, err
 			r = newRecord(&files[slices.IndexFunc(files, func(m Migration) bool { return m.Number == all[i].Number })])
 		}
 		if err == nil && kept > 0 {
-			err = m.describeKept(ctx, r, &all[i])
+			err = m.describeKept(ctx, files, r, &all[i], described)
 		}
 	}
 	if err != nil {
@@ -104,7 +105,9 @@ func (m *Migrator) countRemaining(ctx context.Context, s *Status) error {
 	return nil
 }
 
-func (m *Migrator) describeKept(ctx context.Context, r *record, s *Status) (err error) {
+// describeKept counts the kept documents of pending updates. Those of a step that has changed count for the first
+// such update of their collection, which it adds to described.
+func (m *Migrator) describeKept(ctx context.Context, files []Migration, r *record, s *Status, described map[string]bool) (err error) {
 	for i := range r.Steps {
 		if r.Steps[i].Step.Kind != Update || r.Steps[i].State != StepPending {
 			continue
@@ -112,6 +115,12 @@ func (m *Migrator) describeKept(ctx context.Context, r *record, s *Status) (err 
 		prefix := keptPrefix(r.Name, i, &r.Steps[i].Step)
 		if s.Steps[i].Kept, err = m.countKept(ctx, prefix); err != nil {
 			return err
+		}
+		if collection := r.Steps[i].Step.Collection; s.Steps[i].Kept == 0 && files != nil && !described[collection] {
+			described[collection], prefix = true, keptIn(collection)
+			if s.Steps[i].Kept, err = m.countUnknownKept(ctx, files, collection); err != nil {
+				return err
+			}
 		}
 		if s.Steps[i].Kept > 0 && s.Kept == nil {
 			if s.Kept, err = m.listKept(ctx, prefix); err != nil {

@@ -16,7 +16,7 @@ type trial struct {
 
 // trials returns the steps that have the effect of an action.
 func (m *Migrator) trials(ctx context.Context, a action) ([]trial, error) {
-	if a.undo {
+	if a.undo && !a.reopen {
 		return a.record.Steps[a.step].undoTrials(a.record.Name)
 	}
 	s, now := &a.record.Steps[a.step].Step, m.db.Now().Time()

@@ -203,6 +203,18 @@ func (p *Policy) Derives(field, from string) error {
 	return nil
 }
 
+// Concealed lists the paths that some rule hides or masks, in order.
+func (p *Policy) Concealed() (paths []string) {
+	for _, r := range p.rules {
+		paths = append(paths, r.hidden...)
+		for _, m := range r.masks {
+			paths = append(paths, m.path)
+		}
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
+
 // Outlasts returns an error if a filter names a field that a migration removes. It might then match more.
 func (p *Policy) Outlasts(field string) error {
 	for _, role := range p.Roles() {

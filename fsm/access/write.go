@@ -125,6 +125,9 @@ func (g *Guard) Complete(body, changed doc.Raw) (doc.Raw, *api.Error) {
 	return g.rules.concealed.restore("", body, g.Known(body), changed)
 }
 
+// Stored returns the body that the write replaces, or nil.
+func (g *Guard) Stored() doc.Raw { return g.stored.Body }
+
 // Reads identifies what the user may read; nil is everything.
 func (g *Guard) Reads() doc.Raw { return g.rules.EncodeReads() }
 

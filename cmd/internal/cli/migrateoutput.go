@@ -66,7 +66,7 @@ func (a *app) runSteps(c *cli.Context, nothing string, do func(context.Context, 
 		skipped := uint64(0)
 		for _, e := range events {
 			if e.Job != nil {
-				skipped += e.Job.Value("skipped")
+				skipped += max(e.Job.Value("skipped"), e.Kept)
 			}
 		}
 		switch {
@@ -147,6 +147,8 @@ func (a *app) printPlan(c *cli.Context, plan []migrate.PlannedStep) (err error) 
 			}
 		}
 		switch {
+		case !s.Counted && (s.Kind == migrate.Update || s.Kind == migrate.Expand):
+			b.WriteString(": not tried, because a step of this collection has begun")
 		case !s.Counted:
 		case s.Kind == migrate.CreateIndex || s.Kind == migrate.AddReference:
 			count(s.Failed, "would fail")
@@ -177,7 +179,9 @@ func (a *app) printPlan(c *cli.Context, plan []migrate.PlannedStep) (err error) 
 	}
 	if i := slices.IndexFunc(plan, func(s migrate.PlannedStep) bool { return s.Problem() != nil }); i >= 0 && err == nil {
 		advice := "correct the documents or the step"
-		if plan[i].Failed == 0 {
+		if plan[i].Failed == 0 && plan[i].Evicts {
+			advice = "the collection would exceed its cap; raise it, or accept that with --no-check"
+		} else if plan[i].Failed == 0 {
 			advice = "drop or replace what uses the name, or accept that with --no-check"
 		}
 		return exit.With(exit.Conflict, fmt.Errorf("%s, step %d would fail (%s)", plan[i].Migration, plan[i].Step, advice))

@@ -82,6 +82,11 @@ func TestOneCatalog(t *testing.T) {
 	})
 
 	t.Run("options change", func(t *testing.T) {
+		mongoAnswers(t, ask, []answer{ // a rejected collMod changes nothing
+			{`{"collMod":"c","validator":{"x":1},"index":{"name":"none","hidden":true}}`, `cannot find index none for`},
+			{`{"collMod":"c","validator":{"$bad":1},"accessPolicy":{"roles":{"x":{}}}}`, `"ok":0`},
+			{`{"listCollections":1,"filter":{"$or":[{"options.validator":{"$exists":1}},{"info.accessPolicy":{"$exists":1}}]}}`, `"firstBatch":[]`},
+		})
 		mongoAnswers(t, ask, []answer{{`{"collMod":"c","retentionSeconds":-1,"keepVersions":3}`, ok}, {`{"collMod":"c","keepVersions":-3}`, `"code":2`}})
 		info, err := db.AlterCollection(ctx, "shop.c", client.CollectionChanges{RetentionVersions: new(uint32(5))})
 		if err != nil || info.Options.RetentionSeconds != client.RetainForever || info.Options.RetentionVersions != 5 {

@@ -199,16 +199,24 @@ func (f *findExecution) readSnapshot(ctx context.Context, template *scan.Request
 			cancel()
 		}
 	})
-	var failed *api.Error
-	for _, c := range open {
-		if c.err != nil && c.err.Code != api.CodeStaleEpoch && (failed == nil || failed.Code == api.CodeTimeout) {
-			failed = c.err // a timeout may come from the cancellation
-		}
-	}
-	if failed != nil {
+	if failed := causeOf(open); failed != nil {
 		return f.inCollection(failed)
 	}
 	return nil
+}
+
+// causeOf returns the error that has ended a round, or nil. It has canceled the other requests, which then report a
+// timeout or a lost response.
+func causeOf(open []*shardCursor) (cause *api.Error) {
+	for _, c := range open {
+		if c.err == nil || c.err.Code == api.CodeStaleEpoch {
+			continue
+		}
+		if cause == nil || cause.Code == api.CodeTimeout || router.IsTransient(cause.Code) && c.err.Code != api.CodeTimeout {
+			cause = c.err
+		}
+	}
+	return cause
 }
 
 // readShard runs a request at the group's leader, or for a stale read at a replica nearby.

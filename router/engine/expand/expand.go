@@ -160,10 +160,8 @@ func (x *Expansion) Sync(ctx context.Context, id string, stored, next doc.Raw) (
 	if !carried && x.untouched(stored, next) {
 		return next, nil
 	}
-	for _, f := range slices.Concat(x.old, x.new) {
-		if f.path.crossesArray(next) {
-			return nil, fmt.Errorf("%s leads through an array (expand the whole array, with $map)", f.name)
-		}
+	if err := x.CheckPaths(next); err != nil {
+		return nil, err
 	}
 	next = markerPath.remove(next)
 	base := stored
@@ -204,6 +202,16 @@ func (x *Expansion) Sync(ctx context.Context, id string, stored, next doc.Raw) (
 		return x.old.remove(next), nil
 	}
 	return next, nil
+}
+
+// CheckPaths returns an error if the name of a field leads through an array of a document.
+func (x *Expansion) CheckPaths(body doc.Raw) error {
+	for _, f := range slices.Concat(x.old, x.new) {
+		if f.path.crossesArray(body) {
+			return fmt.Errorf("%s leads through an array (expand the whole array, with $map)", f.name)
+		}
+	}
+	return nil
 }
 
 // Mark adds the marker to the result of Sync. Validators run between the two, and so do not see it.

@@ -15,7 +15,8 @@ import (
 
 // Evaluation computes the next version of one document, for a single write or for a commit:
 //
-//  1. The conditions and operators of each item see the document as the access policy shows it.
+//  1. The conditions and operators of each item see the document as the access policy shows it, with the
+//     fields that a Deriver computes from the earlier items.
 //  2. The policy puts back what it has concealed.
 //  3. The actions of references change the result.
 //  4. The hooks change or reject it.
@@ -52,7 +53,8 @@ type Result struct {
 func (e *Evaluation) Run(ctx context.Context) (r Result, err error) {
 	guard := e.Rules.Guard(e.ID, e.Old, uint64(e.Now))
 	next := guard.Visible
-	for _, item := range e.Items {
+	derivers, derived := e.derivers(), false
+	for i, item := range e.Items {
 		if e.Applying != nil {
 			e.Applying(item, next.Body != nil)
 		}
@@ -62,10 +64,29 @@ func (e *Evaluation) Run(ctx context.Context) (r Result, err error) {
 		}
 		next.Body = r.Body
 		next.Version = guard.Visible.Version + 1
+		if i == len(e.Items)-1 || len(derivers) == 0 || next.Body == nil {
+			continue
+		}
+		// The next item sees this result as if it were stored, unless a rule would reject it.
+		stored := e.Old
+		body, rejection := guard.Merge(next.Body, e.Limits.MaxBytes)
+		if rejection == nil {
+			stored.Body, rejection, err = e.derive(ctx, derivers, guard.Stored(), body)
+		}
+		if err != nil {
+			return r, err
+		}
+		if rejection == nil && guard.Admit(stored.Body) == nil {
+			guard, derived = e.Rules.Guard(e.ID, stored, uint64(e.Now)), true
+			next.Body = guard.Visible.Body
+		}
 	}
 	r.Body, r.Rejection = guard.Merge(next.Body, e.Limits.MaxBytes)
-	if r.Rejection != nil {
-		return r, nil
+	if derived && r.Body != nil && r.Rejection == nil {
+		r.Body, r.Rejection, err = e.derive(ctx, derivers, guard.Stored(), r.Body)
+	}
+	if r.Rejection != nil || err != nil {
+		return r, err
 	}
 
 	acted := false
@@ -89,9 +110,25 @@ func (e *Evaluation) Run(ctx context.Context) (r Result, err error) {
 		if r.Rejection != nil || err != nil {
 			return r, err
 		}
-		r.Rewritten = !bytes.Equal(change.New, r.Body)
+		r.Rewritten = derived || !bytes.Equal(change.New, r.Body)
 		r.Body = change.New
 	}
 	r.Rejection = guard.Admit(r.Body)
 	return r, nil
+}
+
+// derivers returns the hooks that run between the items.
+func (e *Evaluation) derivers() (all Chain) {
+	for _, h := range e.Hooks {
+		if _, ok := h.(Deriver); ok && len(e.Items) > 1 {
+			all = append(all, h)
+		}
+	}
+	return all
+}
+
+func (e *Evaluation) derive(ctx context.Context, derivers Chain, old, next doc.Raw) (doc.Raw, *api.Error, error) {
+	change := Change{Writer: e.Writer, Collection: e.Collection, ID: e.ID, Old: old, New: next}
+	rejection, err := derivers.Run(ctx, &change, e.Limits)
+	return change.New, rejection, err
 }

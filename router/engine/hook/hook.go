@@ -41,6 +41,10 @@ type Precheck interface {
 	Passes(ctx context.Context, coll *placement.Collection, id string, body doc.Raw) bool
 }
 
+// Deriver is a Hook that computes fields, which the later operations of a transaction on the document must see.
+// Before runs after each of them, and a rejection counts only after the last.
+type Deriver interface{ Derives() }
+
 // Change is the write of one document. The operations of a transaction on one document are one Change.
 type Change struct {
 	Writer

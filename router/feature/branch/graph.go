@@ -193,7 +193,7 @@ func (g *graph) examine(ctx context.Context, m *member, nodes []*node, current [
 		g.eachLink(m, n.before, func(target docKey, _ *reference.Reference) { n.targets = append(n.targets, target) })
 		blocked, decided := g.r.decided[n.key()]
 		switch {
-		case !sameDocument(current[i], n.after):
+		case !g.r.isUnchanged(current[i], n.after):
 			n.blocked = errWritten
 			continue
 		case decided:

@@ -159,7 +159,7 @@ func (r *reversion) write(ctx context.Context, b *engine.Batch, all []*node) err
 			return err
 		}
 		for i, n := range nodes {
-			if !sameDocument(current[i], n.after) {
+			if !r.isUnchanged(current[i], n.after) {
 				return api.Refuse(api.CodeTxnConflict, "%s: was written during the revert", n.subject())
 			}
 			if _, err := b.Tx.Write(ctx, m.Name, n.item()); err != nil {

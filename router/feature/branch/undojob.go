@@ -105,6 +105,15 @@ func (r *reversion) versionBefore(ctx context.Context, event *api.FeedEvent) (*a
 	return was[0], nil
 }
 
+// isUnchanged reports whether a document still has the version that is to be undone. Undoing a later step of a
+// migration may have changed the order of its fields, or the types of its numbers.
+func (r *reversion) isUnchanged(current, after *api.Document) bool {
+	if r.Job == "" || current == nil || after == nil {
+		return sameDocument(current, after)
+	}
+	return sameDocument(current, after) || current.CreatedAt == after.CreatedAt && doc.Compare(doc.Sorted(current.Body), doc.Sorted(after.Body)) == 0
+}
+
 func unlessDeleted(d *api.Document) *api.Document {
 	if d.Version == 0 || d.Deleted {
 		return nil

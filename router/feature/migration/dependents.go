@@ -24,6 +24,8 @@ type fieldChanges struct {
 	// moves has the fields that get the value of another one. copied are those of the latter that the access policy protects better.
 	moves  map[string][]string
 	copied []string
+	// inputs has the fields that a pipeline computes from another one. The empty name is the whole document.
+	inputs map[string][]string
 	// pipeline says that it may also write and remove any other field. reads are those that it names.
 	pipeline bool
 	reads    []string
@@ -34,6 +36,8 @@ func changesOfUpdate(update doc.Raw) (c fieldChanges) {
 	if update.Kind() == doc.KindArray {
 		c.pipeline, c.reads = true, appendFields(nil, update)
 		c.noteCopies(update)
+		c.inputs = map[string][]string{}
+		c.noteInputs("", update)
 		for stage := update.Iter(); stage.Next(); {
 			for _, name := range []string{"$set", "$addFields", "$project"} {
 				fields, _ := doc.Field(stage.Value(), name)
@@ -77,6 +81,39 @@ func (c *fieldChanges) noteCopies(v doc.Raw) {
 			c.moves[from] = append(c.moves[from], to)
 		}
 		c.noteCopies(it.Value())
+	}
+}
+
+// noteInputs adds what an expression for a field reads. to is empty outside of any field.
+func (c *fieldChanges) noteInputs(to string, v doc.Raw) {
+	text, _ := v.Str()
+	from, whole := fieldOfReference(v), text == "$$ROOT" || text == "$$CURRENT"
+	if to != "" && (from != "" || whole) {
+		c.inputs[from] = append(c.inputs[from], to)
+	}
+	for it := v.Iter(); it.Next(); {
+		key := string(it.Key())
+		_, hasInput := doc.Field(it.Value(), "input")
+		if key == "$getField" && !hasInput && to != "" {
+			c.inputs[""] = append(c.inputs[""], to)
+		}
+		if to == "" && key != "" && key[0] != '$' && key != "newRoot" {
+			c.noteAssigned(key, it.Value())
+		} else {
+			c.noteInputs(to, it.Value())
+		}
+	}
+}
+
+// noteAssigned is noteInputs for a value that may be an object of nested fields.
+func (c *fieldChanges) noteAssigned(to string, v doc.Raw) {
+	first := v.Iter()
+	if v.Kind() != doc.KindMap || !first.Next() || bytes.HasPrefix(first.Key(), []byte("$")) {
+		c.noteInputs(to, v)
+		return
+	}
+	for it := v.Iter(); it.Next(); {
+		c.noteAssigned(to+"."+string(it.Key()), it.Value())
 	}
 }
 
@@ -221,6 +258,14 @@ func (c *fieldChanges) exposed(p *access.Policy) (fields []string) {
 	for _, field := range slices.Sorted(maps.Keys(c.moves)) {
 		if exposes(p, field, c.moves[field]) {
 			fields = append(fields, field)
+		}
+	}
+	for _, field := range p.Concealed() {
+		for from, to := range c.inputs {
+			reads := from == "" || within(from, field) || within(field, from)
+			if reads && exposes(p, field, to) && !slices.Contains(fields, field) {
+				fields = append(fields, field)
+			}
 		}
 	}
 	return fields

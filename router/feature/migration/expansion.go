@@ -36,6 +36,8 @@ func (expansionHook) Applies(c *placement.Collection) bool {
 	return c.Policy(api.PolicyExpansion) != nil
 }
 
+func (expansionHook) Derives() {}
+
 func (expansionHook) Sees(o hook.Origin) bool { return o != hook.Restore }
 
 func (expansionHook) Passes(_ context.Context, _ *placement.Collection, _ string, body doc.Raw) bool {

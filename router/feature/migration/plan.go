@@ -93,6 +93,7 @@ func planSteps(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest
 	if e := checkCatalog(s.Engine(), v, c, req.Steps, trials); e != nil {
 		return nil, e
 	}
+	reply.CappedBytes = c.Options.CappedBytes
 	catalog := newPlannedCatalog(c)
 	for i := range trials {
 		if e := catalog.describe(v, &req.Steps[i], trials, i); e != nil {
@@ -144,6 +145,8 @@ func tryPage(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest, 
 				t.Samples = append(t.Samples, *sample)
 				room -= len(sample.ID + sample.Before + sample.After + sample.Error)
 			}
+			t.BytesBefore += uint64(len(d.ID) + len(old))
+			t.BytesAfter += uint64(len(d.ID) + len(d.Body))
 			t.countDependents(old, d.Body)
 			if req.Steps[i].Kind == api.PolicyReferences {
 				old = nil
@@ -227,6 +230,9 @@ func (t *trial) try(ctx context.Context, d *api.Document, limits doc.Limits, sam
 	case t.expansion == nil:
 		change.Old, change.New = nil, expand.Unmarked(d.Body) // a schema checks an insert at every validation level
 	case !t.expansion.Pending(d.Body):
+		if err := t.expansion.CheckPaths(d.Body); err != nil && t.expansion.Keep == api.KeepBoth {
+			return t.fail(d.ID, api.Refuse(api.CodeWriteRejected, "%v", err), samples), nil
+		}
 		return nil, nil
 	}
 	t.Matched++

@@ -1,11 +1,13 @@
 package mongo
 
 import (
+	"cmp"
 	"context"
 	"math"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/catalog"
 )
 
@@ -55,28 +57,62 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 	case c.flag("dryRun") && (ofView || ofOptions || ofPolicies):
 		return refuse(codeInvalidOptions, "collMod: dryRun is supported only for an index")
 	}
-	if err := c.modifySeries(ctx, d); err != nil {
-		return err
-	} else if d.View != nil {
+	if d.View != nil {
+		if err := c.modifySeries(ctx, d); err != nil {
+			return err
+		}
 		return c.defineView(ctx, api.AlterReplaceView, *d.View)
+	}
+	return c.modifyCollection(ctx, r, d, options, ofOptions)
+}
+
+// modifyCollection makes the changes of a collMod one by one, after it has checked all of them.
+func (c *call) modifyCollection(ctx context.Context, r *reply, d *api.Descriptor, options api.AlterRequest, ofOptions bool) (err error) {
+	var changes []api.AlterRequest
+	if c.has("index") {
+		if changes, err = c.indexChanges(r, d); err != nil {
+			return err
+		}
 	}
 	if c.has("accessPolicy") {
 		change := api.PolicyChange{Kind: api.PolicyAccess}
 		if body := c.get("accessPolicy"); body.Len() > 0 { // {} removes it, as it removes a validator
 			change.Body = body
 		}
-		err = c.alter(ctx, api.AlterRequest{Name: name, Action: api.AlterSetPolicy, Policy: change})
+		if err := c.checkPolicy(ctx, d, change); err != nil {
+			return err
+		}
+		changes = append(changes, api.AlterRequest{Name: d.Collection.Name, Action: api.AlterSetPolicy, Policy: change})
+	}
+	if ofOptions {
+		changes = append(changes, options)
+	}
+	if c.hasValidatorOption() && len(changes) > 0 {
+		change, err := c.validatorChange(d)
+		if err == nil {
+			err = c.checkPolicy(ctx, d, change)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	err = c.modifySeries(ctx, d)
+	for i := 0; err == nil && i < len(changes); i++ {
+		err = c.alter(ctx, changes[i])
 	}
 	if err == nil && c.hasValidatorOption() {
 		err = c.modifyValidator(ctx, d)
 	}
-	if err == nil && c.has("index") {
-		err = c.modifyIndex(ctx, r, d)
-	}
-	if err == nil && ofOptions {
-		err = c.alter(ctx, options)
-	}
 	return err
+}
+
+// checkPolicy validates a change for a user who may make it. The others get the error of the change itself.
+func (c *call) checkPolicy(ctx context.Context, d *api.Descriptor, change api.PolicyChange) error {
+	name := d.Collection.Name
+	if c.engine.Require(api.RightManage, name) != nil {
+		return nil
+	}
+	return router.AsError(c.engine.CheckPolicy(ctx, c.engine.Engine().Opts.Placement.View(), name, change))
 }
 
 // checkImages checks whether a collection is to keep documents as they were before and after a change, for
@@ -108,7 +144,7 @@ func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 	}
 	switch {
 	case len(found) == 0:
-		return nil, refuse(codeIndexNotFound, "cannot find index %s%s for ns %s", f.text("name"), shown(f.get("keyPattern")), collection)
+		return nil, refuse(codeIndexNotFound, "cannot find index %s for ns %s", cmp.Or(f.text("name"), shown(f.get("keyPattern"))), collection)
 	case len(found) > 1:
 		return nil, refuse(codeAmbiguousIndex, "index keyPattern %s matches %d indexes, must use index name", shown(f.get("keyPattern")), len(found))
 	case indexName(found[0]) == "_id_" && f.has("expireAfterSeconds"):
@@ -121,17 +157,17 @@ func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 	return found[0], nil
 }
 
-// modifyIndex changes an index, and reports the old and the new values.
-func (c *call) modifyIndex(ctx context.Context, r *reply, d *api.Descriptor) error {
+// indexChanges returns the changes of an index, and reports the old and the new values.
+func (c *call) indexChanges(r *reply, d *api.Descriptor) (changes []api.AlterRequest, err error) {
 	f, err := fieldsOf("collMod.index", c.get("index"), shapes{
 		"name": text, "keyPattern": object, "hidden": flag, "expireAfterSeconds": whole, "unique": flag, "prepareUnique": flag,
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	index, err := modified(definitionsOf(d.Indexes), d.Collection.Name, &f)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, one := range f.list {
 		change := api.AlterRequest{Name: d.Collection.Name, Index: api.IndexInfo{Spec: api.IndexSpec{Name: catalog.IndexName(indexName(index))}}}
@@ -145,11 +181,11 @@ func (c *call) modifyIndex(ctx context.Context, r *reply, d *api.Descriptor) err
 			r.bool("hidden_new", truth(v))
 		case one.name != "expireAfterSeconds":
 		case seconds < 0 || seconds == 0 && isNotFinite(v): // for MongoDB NaN is 0, which deletes all documents
-			return refuse(codeInvalidOptions, "TTL index 'expireAfterSeconds' option must be a number from 0 to %d", maxExpiry)
+			return nil, refuse(codeInvalidOptions, "TTL index 'expireAfterSeconds' option must be a number from 0 to %d", maxExpiry)
 		case kindsOf(index)[0] != "":
-			return refuse(codeInvalidOptions, "a text, geospatial or hashed index cannot be a TTL index (create a separate TTL index)")
+			return nil, refuse(codeInvalidOptions, "a text, geospatial or hashed index cannot be a TTL index (create a separate TTL index)")
 		case indexKey(index).Len() != 1:
-			return refuse(codeInvalidOptions, "TTL indexes are single-field indexes, compound indexes do not support TTL")
+			return nil, refuse(codeInvalidOptions, "TTL indexes are single-field indexes, compound indexes do not support TTL")
 		default:
 			if !there || wholeOf(old) != seconds {
 				change.Action, change.Index.Spec.ExpireAfter = api.AlterExpireIndex, uint64(seconds)
@@ -160,10 +196,8 @@ func (c *call) modifyIndex(ctx context.Context, r *reply, d *api.Descriptor) err
 			r.int64("expireAfterSeconds_new", seconds)
 		}
 		if change.Action != 0 && !c.flag("dryRun") {
-			if err := c.alter(ctx, change); err != nil {
-				return err
-			}
+			changes = append(changes, change)
 		}
 	}
-	return nil
+	return changes, nil
 }

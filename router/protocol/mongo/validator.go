@@ -42,16 +42,12 @@ func (c *call) schemaBody(body doc.Raw) (doc.Raw, error) {
 }
 
 // modifyValidator changes the options that collMod names, and keeps the others.
-func (c *call) modifyValidator(ctx context.Context, d *api.Descriptor) (err error) {
+func (c *call) modifyValidator(ctx context.Context, d *api.Descriptor) error {
 	for d != nil {
-		change := api.PolicyChange{Kind: api.PolicySchema, Conditional: true, Body: doc.EmptyMap()}
-		if p := d.Policy(api.PolicySchema); p != nil {
-			change.Body, change.IfVersion = p.Body, p.Version
-		}
-		if change.Body, err = c.schemaBody(change.Body); err != nil {
+		change, err := c.validatorChange(d)
+		if err != nil {
 			return err
 		}
-		change.Body = withDefaults(change.Body)
 		if err := c.alter(ctx, api.AlterRequest{Name: d.Collection.Name, Action: api.AlterSetPolicy, Policy: change}); !hasCode(err, api.CodeVersionConflict) {
 			return err
 		}
@@ -60,6 +56,19 @@ func (c *call) modifyValidator(ctx context.Context, d *api.Descriptor) (err erro
 		}
 	}
 	return refuse(codeNamespaceNotFound, "ns does not exist: %s", c.namespace())
+}
+
+// validatorChange returns the schema that collMod makes of a collection's.
+func (c *call) validatorChange(d *api.Descriptor) (api.PolicyChange, error) {
+	change := api.PolicyChange{Kind: api.PolicySchema, Conditional: true, Body: doc.EmptyMap()}
+	if p := d.Policy(api.PolicySchema); p != nil {
+		change.Body, change.IfVersion = p.Body, p.Version
+	}
+	body, err := c.schemaBody(change.Body)
+	if err == nil {
+		change.Body = withDefaults(body)
+	}
+	return change, err
 }
 
 // withDefaults adds the level and the action to a body, as MongoDB's collMod does. Without other content

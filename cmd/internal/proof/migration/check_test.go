@@ -2,6 +2,7 @@ package migration
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -75,16 +76,31 @@ func TestDownChecksFirst(t *testing.T) {
 	f.must(f.m.Down(f.ctx))
 }
 
-func TestDownAfterASwap(t *testing.T) {
+func TestUpRejectsAnEviction(t *testing.T) {
+	f := newFixture(t, 0)
+	f.must(f.db.CreateCollection(f.ctx, f.users.Name(), client.CollectionOptions{Order: api.OrderByInsertion, CappedBytes: 4096}))
+	for i := range 60 {
+		f.must(f.users.Put(f.ctx, fmt.Sprint(i), client.D{"n": 0, "name": strings.Repeat("x", 30)}))
+	}
+	before := f.contents()
+	f.fails(f.up(f.files(nToM)), api.CodeMigrationConflict, "would exceed its cap")
+	f.unchanged(before)
+	f.must(nil, f.up(f.files(increment)))
+}
+
+func TestUpRejectsAnExpansionThroughAnArray(t *testing.T) {
+	f := newFixture(t, 0)
+	f.must(f.users.Put(f.ctx, "list", client.D{"a": []client.D{{"city": "Paris"}}}))
+	f.fails(f.up(f.files(`- expand: {collection: "@.users", forward: {town: $a.city}, reverse: {a.city: $town}}`)), api.CodeWriteRejected, "through an array")
+}
+
+func TestPlanWarnsOfAViewOnARenamedCollection(t *testing.T) {
 	f := newFixture(t, 1)
-	other := f.db.Collection(f.database + ".other")
-	f.must(other.Put(f.ctx, "0", client.D{"n": 7}))
-	files := f.files(increment)
-	f.must(nil, f.up(files))
-	f.must(nil, f.db.SwapCollections(f.ctx, f.users.Name(), other.Name()))
-	_, err := f.m.Down(f.ctx)
-	f.fails(err, api.CodeMigrationConflict, "swap them back")
-	f.states(files, "applied")
+	f.must(nil, f.db.CreateView(f.ctx, client.View{Name: f.database + ".all", On: f.users.Name(), Pipeline: json.RawMessage(`[]`)}))
+	plan, err := f.m.Plan(f.ctx, f.files(`- renameCollection: {collection: "@.users", to: "@.people"}`), migrate.PlanOptions{})
+	if err != nil || len(plan[0].Warnings) != 1 {
+		t.Errorf("%+v, %v", plan, err)
+	}
 }
 
 func TestSchemaStepWarnsOfAMisspelling(t *testing.T) {

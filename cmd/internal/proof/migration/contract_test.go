@@ -263,6 +263,52 @@ func TestWriteReturnsBothShapes(t *testing.T) {
 	}
 }
 
+func TestEachUpdateOfATransactionSeesBothShapes(t *testing.T) {
+	t.Parallel()
+	f := ownFixture(t, 2)
+	f.must(nil, f.up(f.files(nToM)))
+	write := func(db *client.DB, sum int) {
+		t.Helper()
+		f.must(nil, db.Transact(f.ctx, func(tx *client.Tx) error {
+			c := tx.Collection(f.users.Name())
+			return errors.Join(
+				c.Update("0", client.Inc("n", 10)), c.Update("0", client.Inc("m", 10)),
+				c.Update("1", client.Set("n", 7)), c.Update("1", client.Set("m", 0)),
+				c.Put(fmt.Sprint(sum), client.D{"m": 1}), c.Update(fmt.Sprint(sum), client.Inc("n", 2)),
+			)
+		}))
+		for id, n := range map[string]int{"0": sum, "1": 0, fmt.Sprint(sum): 3} {
+			f.count(f.users, fmt.Sprintf(`{"_id":%q,"n":%d,"m":%[2]d}`, id, n), 1)
+		}
+	}
+	write(f.db, 20)
+
+	// A user from whom the policy hides a field does not see the marker either.
+	f.setPolicy(`{"roles":{"writer":{"hidden":["name"]}}}`)
+	const password = "a-password-for-tests"
+	f.must(nil, f.db.CreateUser(f.ctx, "root", password, "admin"))
+	f.db = f.dial(f.dev, client.WithUser("root", password))
+	f.users = f.db.Collection(f.users.Name())
+	f.must(nil, f.db.CreateUser(f.ctx, "ada", password, "writer"))
+	write(f.dial(f.dev, client.WithUser("ada", password)), 40)
+	f.count(f.users, `{"name":{"$exists":true}}`, 2)
+}
+
+func TestUpChecksPermissionsFirst(t *testing.T) {
+	t.Parallel()
+	f := ownFixture(t, 1)
+	const password = "a-password-for-tests"
+	f.must(nil, f.db.CreateUser(f.ctx, "root", password, "admin"))
+	f.db = f.dial(f.dev, client.WithUser("root", password))
+	f.users = f.db.Collection(f.users.Name())
+	f.must(nil, f.db.Grant(f.ctx, "deployer", client.Grant{Rights: api.RightManage, On: f.users.Name()}))
+	f.must(nil, f.db.CreateUser(f.ctx, "ada", password, "writer", "deployer"))
+	f.db = f.dial(f.dev, client.WithUser("ada", password))
+	f.m = f.migrator(nil)
+	f.fails(f.up(f.files(increment+`- createCollection: {collection: "@.other"}`)), api.CodeNotAllowed, "manage permission on "+f.database+".other")
+	f.count(f.users, `{"n":0}`, 1)
+}
+
 func TestViewRecovers(t *testing.T) {
 	f := newFixture(t, 0)
 	f.must(f.users.Put(f.ctx, "a", client.D{"key": "", "n": 1}))
@@ -339,8 +385,15 @@ func TestFirstStepIsCorrected(t *testing.T) {
 func TestMigrationKeepsHiddenFieldsHidden(t *testing.T) {
 	f := newFixture(t, 1)
 	f.setPolicy(`{"roles":{"*":{"read":{},"hidden":["name"]}}}`)
-	for _, update := range []string{`{$rename: {name: open}}`, `[$set: {open: $name}]`, `[$replaceWith: {open: $$ROOT.name}]`} {
+	for _, update := range []string{
+		`{$rename: {name: open}}`, `[$set: {open: $name}]`, `[$replaceWith: {open: $$ROOT.name}]`, `[$set: {open: {$toUpper: $name}}]`,
+		`[$set: {open: $$ROOT}]`, `[$set: {open: {$getField: name}}]`, `[$replaceWith: {$mergeObjects: [$$ROOT, {open: $$CURRENT}]}]`,
+	} {
 		f.fails(f.up(f.files(`- update: {collection: "@.users", update: `+update+`}`)), api.CodeMigrationConflict, "the access policy uses name")
+	}
+	harmless := `[$replaceWith: {$mergeObjects: [$$ROOT, {m: {$add: [$n, 1]}}]}, $set: {name: {$toUpper: $name}}]`
+	if plan, err := f.m.Plan(f.ctx, f.files(`- update: {collection: "@.users", update: `+harmless+`}`), migrate.PlanOptions{}); err != nil || plan[0].Problem() != nil {
+		t.Errorf("a step that exposes nothing: %+v, %v", plan, err)
 	}
 	files := f.files(`- update: {collection: "@.users", update: [$set: {name: {$toInt: $name}}]}`)
 	f.fails(f.upUnchecked(files), api.CodeUpdateFailed, "Ada")

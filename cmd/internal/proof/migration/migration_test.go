@@ -46,6 +46,7 @@ func startNode(dir string) (*node.Dev, error) {
 type fixture struct {
 	*testing.T
 	ctx      context.Context
+	dev      *node.Dev
 	db       *client.DB
 	database string
 	users    *client.Collection
@@ -70,7 +71,7 @@ func ownFixture(t *testing.T, users int) *fixture {
 }
 
 func fixtureOn(t *testing.T, d *node.Dev, users int) *fixture {
-	f := &fixture{T: t, ctx: t.Context(), database: fmt.Sprint("db", databases.Add(1))}
+	f := &fixture{T: t, ctx: t.Context(), dev: d, database: fmt.Sprint("db", databases.Add(1))}
 	f.db = f.dial(d)
 	f.users, f.m = f.db.Collection(f.database+".users"), f.migrator(nil)
 	bulk := f.db.Bulk()
