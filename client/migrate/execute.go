@@ -19,6 +19,7 @@ type attempt struct {
 	m         *Migrator
 	db        *client.DB
 	migration string
+	earlier   []stepRecord // the steps of the migration before this one
 	event     Event
 }
 
@@ -28,7 +29,8 @@ func (a *attempt) keptPrefix() string { return keptPrefix(a.migration, a.event.S
 // runs before the first of these, unless another call has recorded it.
 func (x *execution) transition(ctx context.Context, r *record, i int, during, after string, prepare, execute func(*attempt, context.Context) error) error {
 	m, s := x.m, &r.Steps[i]
-	a := &attempt{stepRecord: s, m: m, db: m.db, migration: r.Name, event: Event{Migration: r.Name, Step: i + 1, What: s.Step.String(), State: during}}
+	a := &attempt{stepRecord: s, m: m, db: m.db, migration: r.Name, earlier: r.Steps[:i]}
+	a.event = Event{Migration: r.Name, Step: i + 1, What: s.Step.String(), State: during}
 	named := func(err error) error { return fmt.Errorf("%s, step %d (%s): %w", r.Name, i+1, &s.Step, err) }
 	if s.State != during {
 		s.Request, s.Now, s.Error = m.db.NewRequestID(), m.db.Now().Time(), ""
@@ -167,7 +169,8 @@ func (x *execution) reopen(ctx context.Context, r *record, i int) error {
 	})
 }
 
-// leaveExpansion rejects the end of an open expansion whose collection was renamed. Another one may have the name.
+// leaveExpansion rejects the end of an open expansion whose collection was renamed, because another one may have the
+// name. It also rejects it if the collection does not keep its shapes equal, as on a former standby.
 func (a *attempt) leaveExpansion(ctx context.Context) error {
 	a.Undo.Rollback = false
 	if a.Step.Kind != Expand || a.State != StepApplied || a.Undo.Number == 0 {
@@ -179,7 +182,14 @@ func (a *attempt) leaveExpansion(ctx context.Context) error {
 			return conflict("the expanded collection is now called %s (rename it back to %s)", c.Name, a.name())
 		}
 	}
-	return err
+	if err != nil || a.m.NoCheck {
+		return err
+	}
+	policies, err := a.collection().Policies(ctx)
+	if err == nil && api.FindPolicy(policies, api.PolicyExpansion) == nil {
+		return conflict("%s has lost its expansion, so its shapes may differ (make them agree, and repeat the command with --no-check)", a.name())
+	}
+	return unless(err, api.CodeCollectionNotFound)
 }
 
 func (a *attempt) markRollback(context.Context) error {
@@ -218,6 +228,9 @@ func (a *attempt) collection() *client.Collection { return a.db.Collection(a.nam
 
 // prepare notes what undoing the step will need.
 func (a *attempt) prepare(ctx context.Context) (err error) {
+	if err := a.checkSameCollection(ctx); err != nil {
+		return err
+	}
 	switch a.Step.Kind {
 	case Update, Expand:
 		if a.Step.Kind == Update {
@@ -253,6 +266,28 @@ func (a *attempt) prepare(ctx context.Context) (err error) {
 		}
 	}
 	return unless(err, api.CodeCollectionNotFound)
+}
+
+// checkSameCollection rejects a step if the collection that an earlier one has changed under its name has lost that name.
+func (a *attempt) checkSameCollection(ctx context.Context) error {
+	for _, s := range slices.Backward(a.earlier) {
+		if s.Step.Kind == RenameCollection {
+			break
+		}
+		if s.Step.Collection != a.Step.Collection || s.Undo.Number == 0 {
+			continue
+		}
+		promoted, err := a.m.checkPromotion(ctx)
+		if err != nil {
+			return err
+		}
+		all, err := a.db.Collections(ctx)
+		if name := a.m.presentName(all, &s, promoted); name != "" && name != a.name() {
+			return conflict("the collection that an earlier step has changed is now called %s (rename or swap it back to %s)", name, a.name())
+		}
+		return err
+	}
+	return nil
 }
 
 func (a *attempt) index(ctx context.Context, name string) (*client.IndexInfo, error) {

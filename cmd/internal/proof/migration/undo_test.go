@@ -60,6 +60,29 @@ func TestDownAfterASwap(t *testing.T) {
 	}
 }
 
+func TestSwapBetweenTwoSteps(t *testing.T) {
+	f := newFixture(t, 1)
+	other := f.db.Collection(f.database + ".other")
+	f.must(other.Put(f.ctx, "0", client.D{"n": 7}))
+	m := f.migrator(func(e migrate.Event) {
+		if e.Step == 1 && e.Ended() {
+			f.must(nil, f.db.SwapCollections(f.ctx, f.users.Name(), other.Name()))
+		}
+	})
+	_, err := m.Up(f.ctx, f.files(increment+increment), migrate.UpOptions{})
+	f.fails(err, api.CodeMigrationConflict, "is now called "+other.Name())
+	f.count(f.users, `{"n":7}`, 1)
+}
+
+func TestFinishOfALostExpansion(t *testing.T) {
+	f := newFixture(t, 1)
+	f.must(nil, f.up(f.files(nToM)))
+	f.must(f.users.SetPolicy(f.ctx, api.PolicyChange{Kind: api.PolicyExpansion}))
+	_, err := f.m.Finish(f.ctx, 0)
+	f.fails(err, api.CodeMigrationConflict, "lost its expansion")
+	f.must(f.unchecked().Finish(f.ctx, 0))
+}
+
 func TestDownIgnoresTheOrderOfFields(t *testing.T) {
 	f := newFixture(t, 3)
 	before := f.contents()
