@@ -152,7 +152,8 @@ func (x *differ) run(ctx context.Context, from, to DiffSide) error {
 		if len(old) > 0 {
 			missing = to
 		}
-		return refused(api.CodeCollectionNotFound, op, missing.Collection+missing.Database, "", "there is no such collection, or no collection in such a database")
+		name := missing.Collection + missing.Database
+		return refused(api.CodeCollectionNotFound, op, name, "", "there is no such collection, or no collection in such a database")
 	}
 	now, err := x.db.StrictNow(ctx)
 	if err != nil {

@@ -182,6 +182,7 @@ const (
 	RevertUnordered      Name = "revert-unordered"       // a revert ignores the references and unique values between documents
 	RevertMovesToEnd     Name = "revert-moves-to-end"    // a revert gives a reinserted document a new creation timestamp
 	MigrationRepeatsKept Name = "migration-repeats-kept" // an update changes the documents again that its undo has kept
+	DerivesOnlyLast      Name = "derives-only-last"      // a transaction's later update does not see the other shape of an earlier one
 	BranchReadsLatest    Name = "branch-reads-latest"    // a branch copies current versions, not those of its timestamp
 	ColumnOfPart         Name = "column-of-part"         // a read that ends inside a partition leaves a column
 	ColumnOfSome         Name = "column-of-some"         // a sparse or partial index makes columns

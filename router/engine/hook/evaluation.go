@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/access"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -120,7 +121,7 @@ func (e *Evaluation) Run(ctx context.Context) (r Result, err error) {
 // derivers returns the hooks that run between the items.
 func (e *Evaluation) derivers() (all Chain) {
 	for _, h := range e.Hooks {
-		if _, ok := h.(Deriver); ok && len(e.Items) > 1 {
+		if _, ok := h.(Deriver); ok && len(e.Items) > 1 && !mutant.On(mutant.DerivesOnlyLast) {
 			all = append(all, h)
 		}
 	}

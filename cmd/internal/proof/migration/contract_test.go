@@ -392,7 +392,8 @@ func TestMigrationKeepsHiddenFieldsHidden(t *testing.T) {
 		f.fails(f.up(f.files(`- update: {collection: "@.users", update: `+update+`}`)), api.CodeMigrationConflict, "the access policy uses name")
 	}
 	harmless := `[$replaceWith: {$mergeObjects: [$$ROOT, {m: {$add: [$n, 1]}}]}, $set: {name: {$toUpper: $name}}]`
-	if plan, err := f.m.Plan(f.ctx, f.files(`- update: {collection: "@.users", update: `+harmless+`}`), migrate.PlanOptions{}); err != nil || plan[0].Problem() != nil {
+	plan, err := f.m.Plan(f.ctx, f.files(`- update: {collection: "@.users", update: `+harmless+`}`), migrate.PlanOptions{})
+	if err != nil || plan[0].Problem() != nil {
 		t.Errorf("a step that exposes nothing: %+v, %v", plan, err)
 	}
 	files := f.files(`- update: {collection: "@.users", update: [$set: {name: {$toInt: $name}}]}`)

@@ -184,6 +184,7 @@ var (
 	otherCollation  = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestOtherCollationFindsEqualStrings$", seconds: 30}
 	undoAll         = catcher{ring: "unit", pkg: "cmd/internal/proof/migration", run: "^TestUndoRestoresEverything$", seconds: 120}
 	keptDocuments   = catcher{ring: "unit", pkg: "cmd/internal/proof/migration", run: "^TestUpNeverChangesADocumentTwice$", seconds: 30}
+	bothShapes      = catcher{ring: "unit", pkg: "cmd/internal/proof/migration", run: "^TestEachUpdateOfATransactionSeesBothShapes$", seconds: 30}
 	branchSnapshot  = catcher{ring: "unit", pkg: "router/feature", run: "^TestBranch$", seconds: 30}
 	staleRunner     = catcher{ring: "unit", pkg: "router/engine", run: "^TestStaleRunnerCommitsNothing$", seconds: 30}
 	migrationAgain  = catcher{ring: "unit", pkg: "router/feature", run: "^TestMigrationReceipt$", seconds: 30}
@@ -302,6 +303,7 @@ var table = []row{
 	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobGoesOn, `another order than before`, 3},
 	{mutant.MigrationUnreceipted, "a migration's job that is submitted again ignores its receipt", migrationAgain, `visited 2 times`, 3},
 	{mutant.MigrationRepeatsKept, "an update changes the documents again that its undo has kept", keptDocuments, `documents match`, 1},
+	{mutant.DerivesOnlyLast, "a transaction's second update does not see the other shape of its first", bothShapes, `do not agree|documents match`, 1},
 	{mutant.RevertUnordered, "a revert ignores the references and unique values between documents", undoAll, `the revert has skipped`, 1},
 	{mutant.RevertMovesToEnd, "a revert gives a reinserted document a new creation timestamp", undoAll, `after the revert|has skipped`, 1},
 	{mutant.JobUnguarded, "an attempt of a job writes although another one has gone on", jobOvertaken, `the totals are`, 3},
