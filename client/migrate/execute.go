@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client"
@@ -46,7 +47,7 @@ func (x *execution) transition(ctx context.Context, r *record, i int, during, af
 		}
 	}
 	if during == StepApplying {
-		a.event.Warnings = s.Step.warnings()
+		a.event.Warning = strings.Join(s.Step.warnings(), "; ")
 	}
 	a.event.Rollback = s.Undo.Rollback
 	a.report()

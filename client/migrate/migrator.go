@@ -42,8 +42,8 @@ type Event struct {
 	Kept uint64 `json:"kept,omitempty"`
 	// Rollback says that the event is of the return to the previous state after a failure.
 	Rollback bool `json:"rollback,omitempty"`
-	// Warnings describe what looks wrong in a step that is being applied, such as a misspelled keyword of a schema.
-	Warnings []string `json:"warnings,omitempty"`
+	// Warning describes what looks wrong in a step that is being applied, such as a misspelled keyword of a schema.
+	Warning string `json:"warning,omitempty"`
 }
 
 // Ended reports whether the event is the last one of its step.

@@ -34,7 +34,7 @@ type PlannedStep struct {
 	// Counted reports that the step was tried on every document. Steps that change only the catalog are not,
 	// nor is a step that has begun, nor any later step of its collection.
 	Counted  bool     `json:"counted"`
-	Warnings []string `json:"warnings,omitempty"` // as in Event
+	Warnings []string `json:"warnings,omitempty"` // see Event.Warning
 	// Evicts reports that the documents of a capped collection would grow beyond its cap.
 	Evicts bool `json:"evicts,omitempty"`
 	api.StepEffect

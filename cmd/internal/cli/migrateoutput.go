@@ -107,7 +107,9 @@ func (a *app) printStep(c *cli.Context, label string, e *migrate.Event) (err err
 		}
 	}
 	b.WriteString("\n")
-	writeWarnings(&b, e.Warnings)
+	if e.Warning != "" {
+		writeWarnings(&b, e.Warning)
+	}
 	for _, d := range job.Skipped {
 		fmt.Fprintf(&b, "  %q: %s\n", d.ID, d.Reason)
 	}
@@ -118,7 +120,7 @@ func (a *app) printStep(c *cli.Context, label string, e *migrate.Event) (err err
 	return errors.Join(err, a.out.Flush())
 }
 
-func writeWarnings(b *strings.Builder, warnings []string) {
+func writeWarnings(b *strings.Builder, warnings ...string) {
 	for _, w := range warnings {
 		fmt.Fprintf(b, "  warning: %s\n", display.Escape(w))
 	}
@@ -160,7 +162,7 @@ func (a *app) printPlan(c *cli.Context, plan []migrate.PlannedStep) (err error) 
 			count(s.Lossy, "would not be restored exactly by the reverse")
 		}
 		b.WriteString("\n")
-		writeWarnings(&b, s.Warnings)
+		writeWarnings(&b, s.Warnings...)
 		for _, d := range s.Dependents {
 			fmt.Fprintf(&b, "  ! the %s\n", display.Escape(d.What+" uses "+d.Field))
 		}
