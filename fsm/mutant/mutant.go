@@ -177,6 +177,7 @@ const (
 	JobReadsAnew         Name = "job-reads-anew"         // the next attempt of a job reads at another timestamp
 	JobUnguarded         Name = "job-unguarded"          // an attempt of a job writes although another one has gone on
 	VisitUnfenced        Name = "visit-unfenced"         // a batch of a submitted job commits without validating its checkpoint
+	CheckpointLeftBehind Name = "checkpoint-left-behind" // a job's checkpoint that moves is not deleted, so an earlier runner goes on
 	ResidentStale        Name = "resident-stale"         // the codes in memory do not learn which entries were written
 	ResidentTimeless     Name = "resident-timeless"      // the codes in memory serve a read from before they were built
 	RevertUnordered      Name = "revert-unordered"       // a revert ignores the references and unique values between documents

@@ -1,18 +1,12 @@
 package engine
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"maps"
-	"math/rand/v2"
-	"slices"
-	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -21,70 +15,6 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
-
-// A submitted job keeps its checkpoint in a document of api.SessionRecords. Every transaction of the job
-// validates the version that its runner wrote last, and writes the next one. So a batch commits at most
-// once, and a runner that another one has replaced commits nothing.
-//
-//	claim: write the record ─► the catalog still has the job ─► batch, batch … ─► write the outcome into
-//	the record ─► Abort ─► EndJob in the catalog ─► delete the record
-//
-// The record is deleted last. A late runner that writes it again finds the job ended at its claim.
-
-const checkpointFormat = 1
-
-// ErrReplaced ends an attempt whose job another runner has taken over.
-var ErrReplaced = api.Refuse(api.CodeUnavailable, "another node has taken over the job")
-
-// checkpoint is the progress of a job.
-type checkpoint struct {
-	Format int    `json:"format"`
-	Writer int64  `json:"writer"` // random, so that no two versions are equal
-	Steps  int    `json:"steps"`  // the finished calls of Step and Visit
-	Number uint32 `json:"number"` // of the collection that the next one visits; 0: it has not begun
-	After  []byte `json:"after"`  // its position: the last ID that it has visited
-
-	Done    uint64                `json:"done"`
-	Total   uint64                `json:"total"`
-	Values  map[string]uint64     `json:"values"`
-	Skipped []api.SkippedDocument `json:"skipped"`
-
-	// Numbers has the collections that the job follows, by the names in its arguments.
-	Numbers map[string]uint32 `json:"numbers,omitempty"`
-
-	// Leases are stored before they are placed, so that whichever runner ends the job ends them all.
-	Leases []jobLease `json:"leases"`
-
-	// State is set when the outcome is decided, before the catalog has it.
-	State   string   `json:"state"`
-	Code    api.Code `json:"code"`
-	Message string   `json:"message"`
-}
-
-func (c *checkpoint) encode() []byte {
-	c.Format = checkpointFormat
-	b, _ := doc.Form2.Marshal(c) // its strings are valid UTF-8, and its numbers below 2^63
-	return b
-}
-
-func decodeCheckpoint(b doc.Raw) (c checkpoint, err error) {
-	if len(b) == 0 {
-		return c, nil
-	}
-	if err = b.Decode(&c); err != nil {
-		return checkpoint{}, api.Refuse(api.CodeInternal, "the job's checkpoint is damaged: %v", err)
-	}
-	if c.Format != checkpointFormat {
-		return checkpoint{}, api.Refuse(api.CodeUnsupported, "the job's checkpoint has format %d (upgrade this node)", c.Format)
-	}
-	return c, nil
-}
-
-func (c *checkpoint) clone() checkpoint {
-	next := *c
-	next.Values, next.Skipped = maps.Clone(c.Values), slices.Clip(c.Skipped)
-	return next
-}
 
 // submittedJob is an active job of the catalog, for the runner.
 type submittedJob struct {
@@ -126,18 +56,16 @@ type Job struct {
 	Session *Session
 	Entry   *placement.Job // of the catalog
 	Run     *jobs.Run
-	Key     string // unique to the submission; the ID of the checkpoint's document
+	Key     string // unique to the submission; the ID of the home record
 
 	e        *Engine
 	numbers  map[string]uint32
 	leases   []jobLease
 	renewals map[jobLease]*jobs.Lease
 
-	progress  checkpoint // ahead of the stored one by batches that wrote nothing
-	stored    []byte
-	storedAt  time.Time
-	committed uint64 // the timestamp of stored
-	calls     int    // of Step and Visit in this attempt
+	progress checkpoint // ahead of the stored one by batches that wrote nothing
+	record   jobRecord  // has the stored one
+	calls    int        // of Step and Visit in this attempt
 }
 
 func (r *Engine) newJob(entry *placement.Job, run *jobs.Run) *Job {
@@ -222,32 +150,6 @@ func (j *Job) execute(ctx context.Context, kind JobKind) error {
 	return nil
 }
 
-// claim loads the checkpoint and writes it again, which fences off earlier runners.
-func (j *Job) claim(ctx context.Context) error {
-	own := j.e.Own()
-	if !j.e.HasCollection(api.SessionRecords) {
-		if err := own.EnsureCollection(ctx, api.SessionRecords, api.SessionRecordsOptions); err != nil {
-			return err
-		}
-	}
-	d, err := own.Document(ctx, api.SessionRecords, j.Key)
-	switch {
-	case err != nil:
-		return err
-	case d != nil:
-		j.stored = d.Body
-		j.progress, err = decodeCheckpoint(d.Body)
-	default:
-		j.progress, err = decodeCheckpoint(j.Entry.Checkpoint)
-	}
-	if err != nil {
-		return err
-	}
-	j.leases = j.progress.Leases
-	maps.Copy(j.numbers, j.progress.Numbers)
-	return j.store(ctx, j.progress)
-}
-
 // decide stores the outcome that an error stands for, unless the error is transient.
 func (j *Job) decide(ctx context.Context, state string, err error) error {
 	next := j.progress
@@ -276,7 +178,7 @@ func (j *Job) end(ctx context.Context, kind JobKind) error {
 			return err
 		}
 	}
-	o := placement.Outcome{State: c.State, EndedAt: j.committed, Code: c.Code, Message: c.Message}
+	o := placement.Outcome{State: c.State, EndedAt: j.record.committed, Code: c.Code, Message: c.Message}
 	if c.State == api.JobSucceeded {
 		c.Total = c.Done // it was an estimate
 		c.Numbers = nil
@@ -286,52 +188,6 @@ func (j *Job) end(ctx context.Context, kind JobKind) error {
 	ctx, cancel := j.e.WithDeadline(context.WithoutCancel(ctx)) // the end of the job also ends ctx
 	defer cancel()
 	return router.Propose(ctx, j.e.Opts.Placement, placement.Command{EndJob: &placement.EndJob{Run: j.Entry.Run, Outcome: o}})
-}
-
-// store commits a checkpoint alone, as the node: the submitter may have lost its permissions.
-func (j *Job) store(ctx context.Context, next checkpoint) error {
-	return j.commit(ctx, j.e.NewSession(nil).Begin(session.Options{}), next)
-}
-
-// commit commits a transaction together with the next checkpoint.
-func (j *Job) commit(ctx context.Context, tx *session.Tx, next checkpoint) error {
-	defer tx.Rollback(ctx)
-	next.Writer, next.Leases, next.Numbers = rand.Int64(), j.leases, j.numbers
-	body := next.encode()
-	if !mutant.On(mutant.VisitUnfenced) {
-		if err := j.dependOnRecord(ctx, tx); err != nil {
-			return err
-		}
-	}
-	if _, err := tx.Write(ctx, api.SessionRecords, api.WriteItem{Op: api.OpPut, ID: j.Key, Body: body}); err != nil {
-		return err
-	}
-	reply, err := tx.Commit(ctx)
-	if err != nil {
-		return err
-	}
-	j.stored, j.storedAt, j.committed = body, time.Now(), reply.Time
-	j.advance(next)
-	return nil
-}
-
-// dependOnRecord makes a commit fail unless the record is as this attempt wrote it. The read also resolves
-// the previous commit, whose lock would otherwise cause a conflict.
-func (j *Job) dependOnRecord(ctx context.Context, tx *session.Tx) (err error) {
-	var d *api.Document
-	if j.stored == nil {
-		if d, err = tx.Get(ctx, api.SessionRecords, j.Key); err == nil && d != nil {
-			return ErrReplaced
-		}
-		return err
-	}
-	if d, err = j.e.Own().Document(ctx, api.SessionRecords, j.Key); err != nil {
-		return err
-	}
-	if d == nil || !bytes.Equal(d.Body, j.stored) {
-		return ErrReplaced
-	}
-	return tx.Depend(api.SessionRecords, d)
 }
 
 func (j *Job) advance(next checkpoint) {

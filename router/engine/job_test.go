@@ -31,7 +31,11 @@ type jobCluster struct {
 }
 
 func newJobCluster(t *testing.T, docs int) *jobCluster {
-	c := &jobCluster{FakeCluster: routertest.NewFakeCluster(t, 2, 3), t: t, before: func(*Batch) error { return nil }}
+	return jobClusterOn(t, routertest.NewFakeCluster(t, 2, 3), docs)
+}
+
+func jobClusterOn(t *testing.T, cluster *routertest.FakeCluster, docs int) *jobCluster {
+	c := &jobCluster{FakeCluster: cluster, t: t, before: func(*Batch) error { return nil }}
 	c.kind = JobKind{
 		Name: "count",
 		Check: func(_ context.Context, s *Session, _ doc.Raw) (string, string, error) {
@@ -139,23 +143,57 @@ func (c *jobCluster) checkVisitedOnce(except string) {
 var countAll = api.JobSubmission{ID: "j", Kind: "count", Args: doc.EmptyMap()}
 
 func TestStaleRunnerCommitsNothing(t *testing.T) {
-	c := newJobCluster(t, 600)
-	entry, batches := c.submit(countAll), 0
-	c.before = func(*Batch) error {
-		if batches++; batches == 2 { // another node takes over, and finishes
-			for c.attempt(1, entry) != nil {
+	const docs = 6 * VisitDocs
+	for takeover := 1; takeover <= 6; takeover++ { // with the checkpoint at home, about to move, and away
+		c := jobClusterOn(t, routertest.NewSizedCluster(t, 2, 2, 1, 2), docs)
+		entry, batches := c.submit(countAll), 0
+		c.before = func(*Batch) error {
+			if batches++; batches == takeover { // another node takes over, and finishes
+				for c.attempt(1, entry) != nil {
+				}
 			}
+			return nil
+		}
+		for c.attempt(0, entry) != nil {
+		}
+		c.checkVisitedOnce("")
+		if info := c.await("j", api.JobSucceeded); info.Value("changed") != docs || info.Done != docs {
+			t.Errorf("result: %+v", info)
+		}
+		if records := c.bodies(api.SessionRecords, 0); len(records) != 0 {
+			t.Errorf("records are left: %v", records)
+		}
+	}
+}
+
+func TestBatchesCommitInOneGroup(t *testing.T) {
+	const partitions = 3
+	c := jobClusterOn(t, routertest.NewSizedCluster(t, 2, partitions, 1, partitions), 16*VisitDocs)
+	var batches []*Batch
+	c.before = func(b *Batch) error {
+		batches = append(batches, b)
+		return nil
+	}
+	if err := c.attempt(0, c.submit(countAll)); err != nil {
+		t.Fatal(err)
+	}
+	c.checkVisitedOnce("")
+	distributed := slices.DeleteFunc(batches, func(b *Batch) bool { return b.Tx.Result().Cost.Groups == 1 })
+	if len(distributed) > partitions+1 { // at each end of a partition
+		t.Errorf("%d batches needed two-phase commit", len(distributed))
+	}
+}
+
+func TestCheckpointStaysForOlderNodes(t *testing.T) {
+	c := jobClusterOn(t, routertest.NewClusterAtLevel(t, 2, 3, placement.Level4), 4*VisitDocs)
+	c.before = func(*Batch) error {
+		if records := c.bodies(api.SessionRecords, 0); len(records) != 1 || !strings.Contains(fmt.Sprint(records), `"format":1`) {
+			t.Errorf("records: %v", records)
 		}
 		return nil
 	}
-	for c.attempt(0, entry) != nil {
-	}
-	c.checkVisitedOnce("")
-	if info := c.await("j", api.JobSucceeded); info.Value("changed") != 600 || info.Done != 600 {
-		t.Errorf("result: %+v", info)
-	}
-	if records := c.bodies(api.SessionRecords, 0); len(records) != 0 {
-		t.Errorf("records are left: %v", records)
+	if err := c.attempt(0, c.submit(countAll)); err != nil {
+		t.Fatal(err)
 	}
 }
 

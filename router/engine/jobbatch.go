@@ -62,7 +62,7 @@ func (b *Batch) Commit(ctx context.Context) error {
 		counted := b.next.clone()
 		partial := b.j.progress
 		partial.Values, partial.Skipped = counted.Values, counted.Skipped
-		if err := b.j.commit(ctx, b.Tx, partial); err != nil {
+		if err := b.j.commit(ctx, b.Tx, partial, b.j.Key); err != nil {
 			return err
 		}
 	}
@@ -100,5 +100,5 @@ func (j *Job) Step(ctx context.Context, do func(context.Context, *Batch) error) 
 		return err
 	}
 	b.next.Steps++
-	return j.commit(ctx, b.Tx, b.next)
+	return j.commit(ctx, b.Tx, b.next, j.Key)
 }

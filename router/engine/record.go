@@ -107,6 +107,11 @@ func (rs *sessionRecords) committed(id string, reply api.CommitReply) {
 
 // prefix returns an ID prefix that puts a record into the partition of a document.
 func (rs *sessionRecords) prefix(collection, id string, partitions int) string {
+	return rs.prefixOf(api.Partition(collection, "", id, uint32(partitions)), partitions)
+}
+
+// prefixOf returns an ID prefix that puts a record into a partition.
+func (rs *sessionRecords) prefixOf(partition uint32, partitions int) string {
 	if rs.prefixes.Load() == nil {
 		all := make([]string, partitions)
 		for i, missing := 0, partitions; missing > 0; i++ {
@@ -118,7 +123,7 @@ func (rs *sessionRecords) prefix(collection, id string, partitions int) string {
 		}
 		rs.prefixes.Store(&all)
 	}
-	return (*rs.prefixes.Load())[api.Partition(collection, "", id, uint32(partitions))]
+	return (*rs.prefixes.Load())[partition]
 }
 
 // recordID returns the ID of a record in the partition of a document, so that both are one log entry.

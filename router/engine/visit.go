@@ -292,14 +292,18 @@ func (x *visitor) batch(ctx context.Context) (read int, err error) {
 	if err := x.process(ctx, b, docs, x.At == 0 && !lock); err != nil {
 		return read, err
 	}
-	if b.Tx.Written() == 0 && next != nil && time.Since(j.storedAt) < visitSaveEvery {
+	if b.Tx.Written() == 0 && next != nil && time.Since(j.record.storedAt) < visitSaveEvery {
 		j.advance(b.next)
 		return read, nil
 	}
 	if b.Tx.Written() == 0 {
 		return read, j.store(ctx, b.next) // nothing depends on the reads
 	}
-	return read, j.commit(ctx, b.Tx, b.next)
+	record := j.Key
+	if next != nil && x.At == 0 && x.Source == nil { // other visits write elsewhere, or in another order
+		record = j.recordBeside(x.collection, string(next))
+	}
+	return read, j.commit(ctx, b.Tx, b.next, record)
 }
 
 // read returns the documents after the checkpoint, as Visit.Source does.

@@ -308,6 +308,7 @@ var table = []row{
 	{mutant.RevertMovesToEnd, "a revert gives a reinserted document a new creation timestamp", undoAll, `after the revert|has skipped`, 1},
 	{mutant.JobUnguarded, "an attempt of a job writes although another one has gone on", jobOvertaken, `the totals are`, 3},
 	{mutant.VisitUnfenced, "a batch of a submitted job commits without validating its checkpoint", staleRunner, `visited 2 times`, 3},
+	{mutant.CheckpointLeftBehind, "a job's checkpoint that moves is not deleted, so an earlier runner goes on", staleRunner, `visited 2 times`, 3},
 	{mutant.BranchReadsLatest, "a branch copies current versions, not those of its timestamp", branchSnapshot, `trial.items has`, 3},
 
 	{mutant.AppliedAgain, "entries below the applied index run again", ruleShard, `ran again`, 1000},
