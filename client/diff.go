@@ -384,8 +384,20 @@ func (x *differ) documents(ctx context.Context, from, to string) error {
 			d.ID, d.New = now.ID, now.Body()
 			b.Next(ctx)
 		}
+		if takeOld && takeNew && !bytes.Equal(old.idValue(), now.idValue()) { // as 1 and 1.0, which name the same document
+			d.Old, d.New = old.Foreign(), now.Foreign()
+		}
 		if err := x.emit(d); err != nil {
 			return err
 		}
 	}
+}
+
+// idValue returns _id with the type that it was written with.
+func (d *Document) idValue() Raw {
+	value, ok := doc.BodyID(d.body)
+	if !ok {
+		value, _ = doc.IDValue(d.ID)
+	}
+	return value
 }

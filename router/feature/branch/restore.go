@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router/engine"
 )
@@ -27,6 +28,10 @@ func (r *reversion) restore(ctx context.Context, b *engine.Batch, changes []chan
 	}
 	order := components(own)
 	r.remember(g)
+	if r.Job == "" && slices.ContainsFunc(own, (*node).outlastsExpansion) {
+		b.Note(b.Collection, "the earlier versions are from an expansion that has ended, so they have both shapes and the field "+
+			api.ExpansionMarker+" (remove the extra fields with an update)")
+	}
 	if len(g.nodes) > len(own) { // reading them may have outlasted the transaction
 		if err := b.Commit(ctx); err != nil {
 			return err
@@ -182,6 +187,15 @@ func (n *node) item() api.WriteItem {
 		item.RestoreVersion, item.RestoreCreatedAt = 1, n.before.CreatedAt // it gets its next version
 	}
 	return item
+}
+
+// outlastsExpansion reports whether a change restores a version that was written under an expansion, which has ended.
+func (n *node) outlastsExpansion() bool {
+	if !n.pending || n.blocked != nil || n.before == nil || n.in.Policy(api.PolicyExpansion) != nil {
+		return false
+	}
+	_, marked := doc.Field(n.before.Body, api.ExpansionMarker)
+	return marked
 }
 
 // counter returns the value of the job that counts a change.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"strings"
 	"testing"
 
 	"github.com/impossibledb/idb/client"
@@ -102,4 +103,38 @@ func TestDryRunKnowsANewerIndex(t *testing.T) {
 			t.Errorf("dry run %t: %v", dryRun, job.Values)
 		}
 	}
+}
+
+func TestDiffComparesTheTypesOfIDs(t *testing.T) {
+	f := newFixture(t, 0)
+	f.must(f.users.Put(f.ctx, client.ID(1), client.D{"n": 0}))
+	before := f.now()
+	f.must(f.users.Delete(f.ctx, client.ID(1)))
+	f.must(f.users.Put(f.ctx, client.ID(1), json.RawMessage(`{"_id":1.0,"n":0}`)))
+	var got []string
+	for d, err := range f.db.Diff(f.ctx, client.DiffSide{Collection: f.users.Name(), At: before}, client.DiffSide{Collection: f.users.Name()}) {
+		f.must(nil, err)
+		got = append(got, fmt.Sprint(d.Fields()))
+	}
+	if want := "[[{_id 1 1.0}]]"; fmt.Sprint(got) != want {
+		t.Errorf("the differences are %v, want %s", got, want)
+	}
+}
+
+func TestRevertReportsAnEndedExpansion(t *testing.T) {
+	f := newFixture(t, 3)
+	f.must(nil, f.up(f.files(split)))
+	during, state := f.now(), f.contents()[:3]
+	f.must(f.users.Update(f.ctx, "1", client.Set("last", "Byron")))
+	if job := f.await(f.db.Revert(f.ctx, []string{f.users.Name()}, client.RevertOptions{To: during})); len(job.Skipped) > 0 {
+		t.Errorf("while the expansion is open: %v", job.Skipped)
+	}
+	f.must(f.m.Finish(f.ctx, 0))
+	for _, dryRun := range []bool{true, false} {
+		job := f.await(f.db.Revert(f.ctx, []string{f.users.Name()}, client.RevertOptions{To: during, DryRun: dryRun}))
+		if len(job.Skipped) != 1 || !strings.Contains(job.Skipped[0].Reason, api.ExpansionMarker) || job.Value("restored") != 3 {
+			t.Errorf("dry run %v: %+v", dryRun, job)
+		}
+	}
+	f.unchanged(state)
 }
