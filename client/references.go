@@ -49,21 +49,61 @@ func (db *DB) References(ctx context.Context) (map[string][]Reference, error) {
 
 func referencesOf(policies []api.Policy) (all []Reference, version uint64) {
 	if p := api.FindPolicy(policies, api.PolicyReferences); p != nil {
-		all, _ = reference.Decode(p.Body) // the cluster has validated it
 		version = p.Version
 	}
-	return all, version
+	return reference.Of(policies), version
 }
 
 // AddReference adds a reference, or replaces the one of its field. It creates an index of the field if there is
 // none, and waits for its build. From its return on, writes observe the reference, and the cluster checks the
 // existing documents in the background: see AwaitReference. It needs the manage permission on both collections,
-// and cluster level 4.
+// and cluster level 4. Below level 5 every reference has IgnorePolicy.
 func (c *Collection) AddReference(ctx context.Context, r Reference) error {
 	r.OnDelete, r.State = cmp.Or(r.OnDelete, Restrict), ""
 	if err := r.Check(); err != nil {
 		return refused(api.CodeBadPolicy, "add reference", c.name, "", "%v", err)
 	}
+	if !r.ObservesPolicy() {
+		return c.thenUncheck(ctx, r.Field, c.addReference(ctx, r))
+	}
+	changed, err := c.setChecked(ctx, r.Field, true) // first, so that the action never ignores the policy
+	if err != nil {
+		return err
+	}
+	err = c.addReference(ctx, r)
+	if e, ok := errors.AsType[*Error](err); ok && changed && !e.Code.Unknown() {
+		_, _ = c.setChecked(ctx, r.Field, false) // what stays only restricts
+	}
+	return err
+}
+
+// setChecked says whether the action of a field's reference observes the access policy.
+func (c *Collection) setChecked(ctx context.Context, field string, checked bool) (changed bool, err error) {
+	for {
+		policies, err := c.Policies(ctx)
+		change, needed := reference.SetChecked(policies, field, checked)
+		if err != nil || !needed {
+			return false, err
+		}
+		_, err = c.SetPolicy(ctx, change)
+		if e, ok := errors.AsType[*Error](err); ok && e.Code == api.CodeUnsupported {
+			return false, nil
+		}
+		if !errors.Is(err, ErrVersionConflict) {
+			return err == nil, err
+		}
+	}
+}
+
+// thenUncheck completes a change that has left a field without an action that observes the access policy.
+func (c *Collection) thenUncheck(ctx context.Context, field string, err error) error {
+	if err == nil {
+		_, err = c.setChecked(ctx, field, false)
+	}
+	return err
+}
+
+func (c *Collection) addReference(ctx context.Context, r Reference) error {
 	add := func(all []Reference) ([]Reference, error) {
 		if old := reference.Find(all, r.Field); old != nil {
 			*old = r
@@ -99,12 +139,13 @@ func (c *Collection) AddReference(ctx context.Context, r Reference) error {
 
 // DropReference removes the reference of a field. Its index stays.
 func (c *Collection) DropReference(ctx context.Context, field string) error {
-	return c.changeReferences(ctx, func(all []Reference) ([]Reference, error) {
+	err := c.changeReferences(ctx, func(all []Reference) ([]Reference, error) {
 		if reference.Find(all, field) == nil {
 			return nil, refused(api.CodeNotFound, "drop reference", c.name, "", "the field %s has no reference", field)
 		}
 		return slices.DeleteFunc(all, func(r Reference) bool { return r.Field == field }), nil
 	})
+	return c.thenUncheck(ctx, field, err)
 }
 
 func (c *Collection) changeReferences(ctx context.Context, change func([]Reference) ([]Reference, error)) error {

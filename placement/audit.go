@@ -31,6 +31,11 @@ type SetAudit struct {
 }
 
 func (c *SetAudit) apply(s *State) *Result {
+	if c.Audit == 0 {
+		if r := s.unprotect(c.Collection, func(kept *Collection) { kept.Audit = AuditOf{} }); r != nil {
+			return r
+		}
+	}
 	old, no := s.collection(c.Collection)
 	switch {
 	case no != nil:

@@ -25,12 +25,12 @@ func (a AuditOf) Own() api.Audited { return a.Audited &^ a.Added }
 
 // auditOf returns the auditing of a collection under the current settings, given its own.
 func (s *State) auditOf(c *Collection, own api.Audited) AuditOf {
-	if !s.Settings.Audits(c.Name) {
-		return AuditOf{Audited: own}
-	}
-	const all = api.AuditReads | api.AuditWrites
 	stored := s.Collections.byID.Get(c.ID)
 	unconfirmed := (stored == nil || stored.Audit.Unconfirmed) && !mutant.On(mutant.AuditUnconfirmed)
+	if !s.Settings.Audits(c.Name) {
+		return AuditOf{Audited: own, Unconfirmed: unconfirmed && own != 0 && s.Level >= Level5} // it has taken an audited name
+	}
+	const all = api.AuditReads | api.AuditWrites
 	return AuditOf{Audited: all, Added: all &^ own, Unconfirmed: unconfirmed}
 }
 
@@ -53,7 +53,7 @@ func (s *Service) awaitAudit(ctx context.Context, c *Collection) (*View, *Collec
 		return !ok || !now.Audit.Unconfirmed
 	})
 	if err != nil {
-		return v, nil, api.Refuse(api.CodeUnavailable, "%s: all operations are audited, and not every shard group knows this new collection yet (retry)", c.Name)
+		return v, nil, api.Refuse(api.CodeUnavailable, "%s: it is audited, and not every shard group knows this new collection yet (retry)", c.Name)
 	}
 	now, ok := v.Numbered(c.Name, c.ID)
 	if !ok {

@@ -74,6 +74,7 @@ type Command struct {
 
 	SetAutoGroups *SetAutoGroups
 	Grow          *Grow
+	NoteErasure   *NoteErasure
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By

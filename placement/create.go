@@ -86,10 +86,11 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 		s.NextCollection = CollectionID(s.Collections.Len() + 1)
 	}
 	created := &Collection{ID: s.NextCollection, Name: c.Name, Options: options, CreatedAt: c.Time}
+	s.takeName(created, c.Time)
 	s.noteCollection(c.Time, api.CatalogCreated, created)
 	s.Catalog++
 	s.addOrderIndex(created)
-	if s.Settings.Audits(c.Name) {
+	if s.Settings.Audits(c.Name) || created.Audit.Audited != 0 {
 		return s.fence(created)
 	}
 	return s.put(created)
@@ -138,6 +139,9 @@ func (s *State) dropCollection(c *DropCollection) *Result {
 	}
 	if c.Name == api.PluginRecords && len(s.Plugins) > 0 {
 		return refuse(api.CodeBadCollection, "%s has the modules of the installed plugins (remove them first, with idb plugin remove)", c.Name)
+	}
+	if no := s.leaveNameByDrop(have); no != nil {
+		return no
 	}
 	if c.Retain {
 		return s.keptDrop(have, c.Request.Time)

@@ -45,7 +45,8 @@ const (
 	// Level5: users have quotas, and the catalog has a reserve (quotas.go). A history lease can name its user.
 	// A geospatial index rejects a document with too many positions.
 	// The number of shard groups can be automatic (grow.go), and reads between nodes carry votes.
-	// A job's checkpoint can be outside its home record.
+	// A job's checkpoint can be outside its home record. Access policies have version 2, and a name keeps its
+	// protection (protection.go). An erasure ends older transactions (erasure.go).
 	Level5 Level = 5
 
 	// LatestLevel is the newest level that this build reads.

@@ -43,6 +43,11 @@ func (c *Collection) Policy(kind string) *api.Policy { return api.FindPolicy(c.P
 
 func (s *State) setPolicy(c *SetPolicy) *Result {
 	change := &c.Change
+	if change.Kind == api.PolicyAccess && len(change.Body) == 0 && !change.Conditional {
+		if r := s.unprotect(c.Collection, func(kept *Collection) { kept.Policies = nil }); r != nil {
+			return r
+		}
+	}
 	have, missing := s.collection(c.Collection)
 	if c.Create && change.Kind == api.PolicyReferences {
 		return refuse(api.CodeBadPolicy, "%s: references need an index, so they cannot be created with the collection", c.Collection)

@@ -115,7 +115,7 @@ func (c *Rename) apply(s *State) *Result {
 		case to[have.ID] != "" || targets[n.To]:
 			return refuse(api.CodeBadRequest, "the rename names %s or %s twice", n.From, n.To)
 		}
-		if no := s.available(n.To); no != nil {
+		if no := cmp.Or(s.available(n.To), s.rejectOtherPolicy(have, n.To), s.rejectIfUnprotected(have)); no != nil {
 			return no
 		}
 		all, to[have.ID], targets[n.To] = append(all, have), n.To, true
@@ -176,6 +176,9 @@ func (s *State) finishRename(r *Renaming) {
 			renamed = append(renamed, c)
 		}
 	}
+	for _, have := range slices.Concat(replaced, renamed) {
+		s.leaveName(have)
+	}
 	for _, have := range replaced {
 		before := *s
 		c := s.alter(have)
@@ -188,6 +191,9 @@ func (s *State) finishRename(r *Renaming) {
 	for i, have := range renamed {
 		c := *have
 		c.setName(c.Renaming.To)
+		if at, found := s.protectedAt(c.Name); found {
+			c.inherit(s.Protected[at], r.Time)
+		}
 		s.noteChange(r.Time, api.CatalogChange{What: api.CatalogAltered, From: have.Name, More: i+1 < len(renamed)}, &c)
 		s.Collections = s.Collections.with(c.ID, nil) // another one may need its name
 	}
@@ -197,6 +203,7 @@ func (s *State) finishRename(r *Renaming) {
 		c := s.alter(have)
 		c.setName(c.Renaming.To)
 		c.Renaming, c.NamedAt = nil, s.Journal.Latest()
+		s.takeName(c, c.NamedAt)
 		s.bind(c)
 	}
 	s.followRenames(names)
@@ -227,7 +234,7 @@ func (s *State) clone(c *Clone) *Result {
 		source, no = &Collection{Name: c.Source, Options: withOrder(api.CollectionOptions{}, s.defaultOrder(c.Source))}, nil
 	}
 	if no == nil {
-		no = s.vacant(c.Name)
+		no = cmp.Or(s.vacant(c.Name), s.rejectOtherPolicy(source, c.Name))
 	}
 	if no != nil {
 		return no
@@ -235,6 +242,7 @@ func (s *State) clone(c *Clone) *Result {
 	if int(s.NextIndex)+len(source.Indexes) >= maxIndexID {
 		return refuse(api.CodeBadIndex, "%s: the cluster has made all indexes that it can number", c.Name)
 	}
+	kept := s.Protection(c.Name)
 	created := s.createCollection(&CreateCollection{Name: c.Name, Options: source.Options.Exact(), Time: c.Time})
 	if created.Code != api.CodeOK {
 		return created
@@ -243,7 +251,10 @@ func (s *State) clone(c *Clone) *Result {
 	clone.setName(c.Name)
 	clone.retarget(map[string]string{source.Name: c.Name})
 	clone.ID, clone.CreatedAt, clone.Indexes = s.NextCollection, c.Time, nil
-	clone.Bound, clone.NamedAt, clone.Renaming = 0, 0, nil
+	clone.Bound, clone.NamedAt, clone.Renaming, clone.ErasedAt = 0, 0, nil, 0
+	if kept != nil {
+		clone.inherit(kept, c.Time)
+	}
 	for _, x := range source.Indexes {
 		if x.Dropped || x.Failed != "" {
 			continue

@@ -168,6 +168,7 @@ type Collection struct {
 	NamedAt   uint64    // when a rename or an undrop gave it Name; 0: at its creation
 	DroppedAt uint64    // when it was dropped and retained; see undrop.go
 	Renaming  *Renaming // nil: no rename or drop waits for the groups
+	ErasedAt  uint64    // an erasure has removed versions from before it; see erasure.go
 
 	Payer string // the user against whose quotas it counts; empty: none. See quotas.go.
 }
@@ -243,6 +244,8 @@ type State struct {
 	Links     Links
 	Plugins   []*Plugin // by name; see plugins.go
 	Charges   []Charge  // by kind and name; see quotas.go
+	// Protected has, by name, what names without a collection have kept of their last one; see protection.go.
+	Protected []*Collection
 
 	Moves    []Move // of partitions, by number; see move.go
 	NextMove uint64 // the last number given

@@ -118,6 +118,8 @@ func (f *codec) sections(s *State, all []*Collection) {
 	f.quotas(&s.Settings.Quotas)
 	f.charges(s, all)
 	f.autoGroups(&s.AutoGroups)
+	f.protected(&s.Protected)
+	f.erasedAt(all)
 	f.history(&s.History)
 	f.journal(&s.Journal)
 	f.moves(s)

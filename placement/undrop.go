@@ -127,7 +127,7 @@ func (s *State) retainedAs(name string, number CollectionID) (all []*Collection,
 func (u *Undrop) apply(s *State) *Result {
 	all, no := s.retainedAs(u.Name, u.Number)
 	if no == nil {
-		no = s.vacant(cmp.Or(u.To, u.Name))
+		no = cmp.Or(s.vacant(cmp.Or(u.To, u.Name)), s.rejectOtherPolicy(all[len(all)-1], cmp.Or(u.To, u.Name)))
 	}
 	if no != nil {
 		return no
@@ -137,6 +137,7 @@ func (u *Undrop) apply(s *State) *Result {
 	}
 	c := s.alter(all[len(all)-1])
 	c.setName(cmp.Or(u.To, u.Name))
+	s.takeName(c, u.Request.Time)
 	s.noteChange(u.Request.Time, api.CatalogChange{What: api.CatalogCreated, From: u.Name}, c)
 	c.DroppedAt, c.NamedAt = 0, s.Journal.Latest()
 	s.resumeReferences(c, u.Name, c.NamedAt)

@@ -101,6 +101,7 @@ part_sim() { make sim; }
 part_sim-moves() { make sim MOVES=1 FIRST=10001 SEEDS=200; }
 
 # the same with the workloads that replace collections and restore to times of day
+part_sim-members() { make sim LOAD=members SEEDS=100; }
 part_sim-names() { make sim LOAD=replace,mongo-replace,moment SEEDS=100; }
 
 # the same with index builds, restores, resizing and idb check

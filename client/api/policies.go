@@ -14,6 +14,9 @@ const (
 	PolicySchema = "schema"
 	// PolicyReferences has the references of a collection to others. Package reference defines its body.
 	PolicyReferences = "references"
+	// PolicyCascades names the references whose actions observe the collection's access policy. Package reference
+	// defines its body. Released clients could not read a new option of PolicyReferences.
+	PolicyCascades = "cascades"
 	// PolicyAccess has the row and field rules of each role. docs/policies.md defines its body.
 	PolicyAccess = "access"
 	// PolicyCollation is a collection's default collation. It cannot be changed or removed.

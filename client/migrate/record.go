@@ -64,6 +64,8 @@ type undo struct {
 	Index    string           `idb:"index,omitempty"`    // the index that the step creates; empty: it existed
 	Previous []byte           `idb:"previous,omitempty"` // the replaced schema or reference, or the api.IndexInfo of the dropped index
 	Number   uint32           `idb:"number,omitempty"`   // of the collection of an update or an expansion
+	// IgnorePolicy is that of the replaced reference.
+	IgnorePolicy bool `idb:"ignorePolicy,omitempty"`
 	// Rollback says that the step is returning to its previous state because it has failed, and not for Down.
 	Rollback bool `idb:"rollback,omitempty"`
 }

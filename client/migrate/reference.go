@@ -14,7 +14,7 @@ func (a *attempt) prepareReference(ctx context.Context) error {
 	field := a.Step.text("field")
 	all, err := a.collection().References(ctx)
 	if r := reference.Find(all, field); r != nil {
-		a.Undo.Previous = reference.Encode([]client.Reference{*r})
+		a.Undo.Previous, a.Undo.IgnorePolicy = reference.Encode([]client.Reference{*r}), r.IgnorePolicy
 	}
 	if err != nil || a.Step.Kind == DropReference {
 		return err
@@ -63,6 +63,9 @@ func (a *attempt) addReference(ctx context.Context) error {
 // undoReference gives the step's field its previous reference, or none.
 func (a *attempt) undoReference(ctx context.Context) error {
 	previous, err := reference.Decode(a.Undo.Previous)
+	for i := range previous {
+		previous[i].IgnorePolicy = a.Undo.IgnorePolicy
+	}
 	if err == nil {
 		err = a.setReference(ctx, previous)
 	}
@@ -88,8 +91,24 @@ func (a *attempt) setReference(ctx context.Context, next []client.Reference) err
 	}
 	all = slices.DeleteFunc(all, func(r client.Reference) bool { return r.Field == a.Step.text("field") })
 	change.Body = reference.Encode(append(all, next...))
-	if _, err := a.alter(ctx, 2, api.AlterRequest{Name: a.name(), Action: api.AlterSetPolicy, Policy: change}); err != nil {
-		return err
+	changes := []api.PolicyChange{change}
+	observes := len(next) > 0 && next[0].ObservesPolicy()
+	if checked, needed := reference.SetChecked(policies, a.Step.text("field"), observes); needed && observes {
+		changes = []api.PolicyChange{checked, change} // so that the action never ignores the access policy
+	} else if needed {
+		changes = append(changes, checked)
+	}
+	for _, change := range changes {
+		req := api.AlterRequest{Name: a.name(), Action: api.AlterSetPolicy, Policy: change}
+		if change.Kind == api.PolicyReferences {
+			_, err = a.alter(ctx, 2, req)
+		} else {
+			_, err = a.alter(ctx, 3, req)
+			err = unless(err, api.CodeUnsupported) // below cluster level 5
+		}
+		if err != nil {
+			return err
+		}
 	}
 	if len(next) == 0 || next[0].State == reference.Failed {
 		return nil

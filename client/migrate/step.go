@@ -77,7 +77,7 @@ var (
 		DropIndex:        {collectionKey, {"name", aString, true}},
 		CreateCollection: {collectionKey},
 		RenameCollection: {collectionKey, {"to", aString, true}},
-		AddReference:     {collectionKey, {"field", aString, true}, {"to", aString, true}, {"onDelete", aString, false}},
+		AddReference:     {collectionKey, {"field", aString, true}, {"to", aString, true}, {"onDelete", aString, false}, {"ignorePolicy", aBool, false}},
 		DropReference:    {collectionKey, {"field", aString, true}},
 	}
 	stepKinds = strings.Join([]string{
@@ -261,7 +261,9 @@ func (s *Step) sameEffect(other *Step) bool {
 
 // reference returns what an addReference step adds, with the present name of its target.
 func (s *Step) reference(to string) client.Reference {
-	return client.Reference{Field: s.text("field"), To: to, OnDelete: cmp.Or(reference.Action(s.text("onDelete")), client.Restrict)}
+	r := client.Reference{Field: s.text("field"), To: to, OnDelete: cmp.Or(reference.Action(s.text("onDelete")), client.Restrict)}
+	r.IgnorePolicy, _ = s.arg("ignorePolicy").Bool()
+	return r
 }
 
 func (s *Step) index() (x client.Index) {

@@ -47,6 +47,9 @@ type Reference struct {
 	To       string `json:"to"`    // the referenced collection
 	OnDelete Action `json:"onDelete"`
 	State    State  `json:"state,omitempty"`
+	// IgnorePolicy lets OnDelete change documents that the access policy does not allow the deleting user to change.
+	// It is stored apart; see Of.
+	IgnorePolicy bool `json:"ignorePolicy,omitempty"`
 }
 
 // Encode returns the body of the policy, which is empty if there is no reference.

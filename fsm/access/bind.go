@@ -24,7 +24,7 @@ func Bind(v *placement.View, name string, c *placement.Collection, s *Subject) *
 	g := grants{v, name}
 	r := Rules{ReadPrefixes: g.prefixes(s.Roles, api.RightRead), WritePrefixes: g.prefixes(s.Roles, api.RightWrite)}
 	applying := [2]*Policy{policyFor(v, c, s)}
-	if current, ok := v.Collection(name); ok && c != nil && current.ID != c.ID {
+	if current := v.Protection(name); current != nil && c != nil && current.ID != c.ID {
 		applying[1] = policyFor(v, current, s)
 	}
 	if applying == [2]*Policy{} && r.ReadPrefixes == nil && r.WritePrefixes == nil {
@@ -35,23 +35,49 @@ func Bind(v *placement.View, name string, c *placement.Collection, s *Subject) *
 		key.roles = &v.Roles[0]
 	}
 	return bindings.get(key, func() (*Rules, int) {
-		bound := &rule{}
-		for _, p := range applying {
-			if p == nil {
-				continue
-			}
-			one, roles, restricts := p.combine(g, s)
-			bound.narrow(one)
-			r.Roles = append(r.Roles, roles...)
-			r.Policy = r.Policy || restricts
-		}
-		if !r.Policy && r.ReadPrefixes == nil && r.WritePrefixes == nil {
+		own, _ := DecodeSubject([]byte(key.subject)) // s may refer to a request
+		rules := (&source{applying, grants{v, key.name}, cmp.Or(own, &Subject{}), r}).bind(nil)
+		if !rules.Policy && r.ReadPrefixes == nil && r.WritePrefixes == nil {
 			return nil, len(key.subject)
 		}
-		bound.read, bound.write = within(r.ReadPrefixes, bound.read), within(r.WritePrefixes, bound.write)
-		rules := compile(bound, r)
-		return rules, len(key.subject) + len(rules.reads) + len(bound.write)
+		return rules, len(key.subject) + 3*len(rules.identity)
 	})
+}
+
+// source is what rules are made of, beside the values of their lookups.
+type source struct {
+	policies [2]*Policy
+	grants   grants
+	subject  *Subject
+	prefixes Rules // has only the ID prefixes
+}
+
+func (x *source) bind(values []doc.Raw) *Rules {
+	r, bound := x.prefixes, &rule{}
+	table := &lookupTable{values: values}
+	r.IndexedSearch = true
+	for _, p := range x.policies {
+		if p == nil {
+			continue
+		}
+		b := &binder{policy: p, subject: x.subject, collection: x.grants.name, table: table}
+		one, roles, restricts := p.combine(x.grants, b)
+		bound.narrow(&one.rule)
+		if p == x.policies[0] { // the other one is only for reads of the past
+			r.operations = one.operations
+		}
+		r.Roles = append(r.Roles, roles...)
+		r.Policy = r.Policy || restricts
+		r.IndexedSearch = r.IndexedSearch && p.Version >= 2
+	}
+	r.IndexedSearch = r.IndexedSearch && r.Policy
+	bound.read, bound.write = within(r.ReadPrefixes, bound.read), within(r.WritePrefixes, bound.write)
+	rules := compile(bound, r)
+	if r.Policy && len(table.all) > 0 {
+		rules.lookups, rules.source = table.all, x
+		rules.identity += string(table.encodeReads())
+	}
+	return rules
 }
 
 // binding is all that a user's rules depend on.
@@ -97,7 +123,7 @@ func policyOf(c *placement.Collection) *Policy {
 func (p *Policy) exempts(v *placement.View, c *placement.Collection, s *Subject) bool {
 	var unnamed placement.User
 	for _, role := range s.Roles {
-		if p.rules[role] == nil {
+		if p.rules[role] == nil && (p.exempt == nil || slices.Contains(p.exempt, role)) {
 			unnamed.Roles = append(unnamed.Roles, role)
 		}
 	}
@@ -128,10 +154,17 @@ func (g grants) have(roles []string, rights api.Rights) bool {
 	return len(g.view.Prefixes(&placement.User{User: api.User{Roles: roles}}, rights, g.name)) > 0
 }
 
+// combination is the rules of several roles.
+type combination struct {
+	rule
+	operations operations
+}
+
 // combine returns one rule without variables, and the roles that it comes from. It has the documents of all
 // of them, and all their restrictions of fields: otherwise one role would reveal a field in the documents of
 // another. restricts is false if one role allows all that the user's permissions do.
-func (p *Policy) combine(g grants, s *Subject) (all *rule, roles []string, restricts bool) {
+func (p *Policy) combine(g grants, b *binder) (all *combination, roles []string, restricts bool) {
+	s := b.subject
 	roles = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(s.Roles))), func(role string) bool { return p.rules[role] == nil })
 	if len(roles) == 0 && p.rules[OtherRoles] != nil {
 		roles = []string{OtherRoles}
@@ -148,16 +181,21 @@ func (p *Policy) combine(g grants, s *Subject) (all *rule, roles []string, restr
 		return filter
 	}
 	unlimited := func(filter doc.Raw, right api.Rights) bool { return filter == nil || !g.have(s.Roles, right) }
-	all = &rule{}
-	b := &binder{subject: s}
+	all = &combination{}
 	var reads, writes []doc.Raw
+	var each []rule
 	for i, role := range roles {
 		r := p.rules[role]
+		b.reading = true
 		read := documents(roles[i:i+1], api.RightRead, b.branch(r.read), r.statesRead)
+		b.reading = false
 		write := documents(roles[i:i+1], api.RightWrite, b.branch(r.write), r.statesWrite)
-		if unlimited(read, api.RightRead) && unlimited(write, api.RightWrite) && len(r.hidden)+len(r.masks)+len(r.readOnly) == 0 {
-			return &rule{}, nil, false
+		own := rule{write: write, insert: b.branch(r.insert), update: b.branch(r.update), delete: b.branch(r.delete)}
+		writesAll := unlimited(write, api.RightWrite) && (!own.hasOperations() || !g.have(s.Roles, api.RightWrite))
+		if unlimited(read, api.RightRead) && writesAll && len(r.hidden)+len(r.masks)+len(r.readOnly) == 0 {
+			return &combination{}, nil, false
 		}
+		each = append(each, own)
 		reads, writes = append(reads, read), append(writes, write)
 		all.hidden, all.readOnly = append(all.hidden, r.hidden...), append(all.readOnly, r.readOnly...)
 		all.masks = append(all.masks, r.masks...)
@@ -166,6 +204,7 @@ func (p *Policy) combine(g grants, s *Subject) (all *rule, roles []string, restr
 		all.hidden = append(all.hidden, api.ExpansionMarker) // it has hashes of fields
 	}
 	all.read, all.write = anyOf(reads), anyOf(writes)
+	all.operations = combineOperations(each)
 	return all, roles, true
 }
 
@@ -249,8 +288,13 @@ func compile(bound *rule, r Rules) *Rules {
 		if read == nil {
 			read = doc.EmptyMap()
 		}
-		r.reads = merge(object("read", read), object("hidden", stringArray(r.Hidden)), object("masked", array(masks...)))
+		parts := []doc.Raw{object("read", read), object("hidden", stringArray(r.Hidden)), object("masked", array(masks...))}
+		if r.IndexedSearch {
+			parts = append(parts, object(indexedSearch, doc.AppendBool(nil, true)))
+		}
+		r.reads = merge(parts...)
 	}
+	r.identity = string(r.reads)
 	return &r
 }
 

@@ -15,6 +15,9 @@ import (
 // OtherRoles names the rule of users none of whose roles has one.
 const OtherRoles = "*"
 
+// adminRole can always change a policy.
+const adminRole = "admin"
+
 // Limits of a policy.
 const (
 	maxVariables = 1000
@@ -23,15 +26,23 @@ const (
 
 // Policy is a parsed access policy. It is read only.
 type Policy struct {
-	rules map[string]*rule
+	// Version is 1 or 2. In version 2 a field that is compared with a variable is a scalar.
+	Version int
+
+	rules   map[string]*rule
+	lookups map[string]*lookup
+	exempt  []string // the only roles beside admin whose manage permission exempts; nil: all without a rule
 }
 
 // rule is what one role may do. Its filters may have variables.
 type rule struct {
-	read, write      doc.Raw // nil: all documents
-	hidden, readOnly []string
-	masks            []mask
-	tested           []string // the fields that the filters name
+	read, write doc.Raw // nil: all documents
+	// insert, update and delete narrow write. update is about the document {old: …, new: …}.
+	insert, update, delete doc.Raw
+	hidden, readOnly       []string
+	masks                  []mask
+	tested                 []string // the fields that the filters name
+	compared               []string // those that they compare with a variable
 
 	statesRead, statesWrite bool // otherwise read is all documents, and write is read
 }
@@ -45,19 +56,23 @@ type mask struct {
 // Parse validates the body of a policy, which is in canonical bytes. The policy refers to them.
 func Parse(body doc.Raw) (*Policy, error) {
 	roles, _ := doc.Field(body, "roles")
-	if roles.Kind() != doc.KindMap || body.Len() != 1 {
-		return nil, errors.New(`expected an object with the one field "roles", such as {"roles": {"member": {"read": {"owner": "$$user.id"}}}}`)
+	if roles.Kind() != doc.KindMap {
+		return nil, errors.New(`expected an object with the field "roles", such as {"version": 2, "roles": {"member": {"read": {"owner": "$$user.id"}}}}`)
 	}
-	p, check := &Policy{rules: map[string]*rule{}}, &binder{}
+	p := &Policy{Version: 1, rules: map[string]*rule{}}
+	if err := p.parseOptions(body); err != nil {
+		return nil, err
+	}
+	check := &binder{policy: p}
 	for it := roles.Iter(); it.Next(); {
 		name := string(it.Key())
 		switch name {
 		case "":
 			return nil, errors.New("the name of a role is empty")
-		case "admin":
+		case adminRole:
 			return nil, errors.New("the role admin cannot have a rule: it must remain able to change the policy")
 		}
-		r, err := parseRule(it.Value())
+		r, err := parseRule(it.Value(), p.Version)
 		if err == nil {
 			err = r.checkFilters(check)
 		}
@@ -72,7 +87,46 @@ func Parse(body doc.Raw) (*Policy, error) {
 	return p, nil
 }
 
-func parseRule(raw doc.Raw) (*rule, error) {
+// parseOptions reads all but the roles.
+func (p *Policy) parseOptions(body doc.Raw) (err error) {
+	if stated, ok := doc.Field(body, "version"); ok {
+		version, _ := stated.Int()
+		if version != 1 && version != 2 {
+			return fmt.Errorf("the version is 1 or 2, not %.40s", stated)
+		}
+		p.Version = int(version)
+	}
+	for it := body.Iter(); it.Next(); {
+		switch name := string(it.Key()); {
+		case name == "version" || name == "roles":
+		case name != "lookups" && name != "exempt":
+			return fmt.Errorf(`unknown field %.40q (a policy has "version", "roles", "lookups" and "exempt")`, name)
+		case p.Version < 2:
+			return needsVersion2(name)
+		case name == "lookups":
+			p.lookups, err = p.parseLookups(it.Value())
+		default:
+			p.exempt, err = parseExempt(it.Value())
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", it.Key(), err)
+		}
+	}
+	return nil
+}
+
+func needsVersion2(name string) error { return fmt.Errorf(`%s needs a policy with "version": 2`, name) }
+
+// parseExempt never returns nil without an error.
+func parseExempt(list doc.Raw) ([]string, error) {
+	var roles []string
+	if list.Kind() != doc.KindArray || list.Decode(&roles) != nil {
+		return nil, errors.New("expected an array with names of roles")
+	}
+	return append(roles, adminRole), nil
+}
+
+func parseRule(raw doc.Raw, version int) (*rule, error) {
 	if raw.Kind() != doc.KindMap {
 		return nil, fmt.Errorf("a rule is an object, not %s", raw.Kind().Phrase())
 	}
@@ -86,6 +140,12 @@ func parseRule(raw doc.Raw) (*rule, error) {
 		case "write":
 			r.write, err = parseCondition(v)
 			r.statesWrite = true
+		case "insert":
+			r.insert, err = parseCondition(v)
+		case "update":
+			r.update, err = parseCondition(v)
+		case "delete":
+			r.delete, err = parseCondition(v)
 		case "hidden":
 			r.hidden, err = parseList(v, parsePath)
 		case "readOnly":
@@ -93,7 +153,10 @@ func parseRule(raw doc.Raw) (*rule, error) {
 		case "masked":
 			r.masks, err = parseList(v, parseMask)
 		default:
-			return nil, fmt.Errorf("unknown field %.40q (a rule has read, write, hidden, masked and readOnly)", it.Key())
+			return nil, fmt.Errorf("unknown field %.40q (a rule has read, write, insert, update, delete, hidden, masked and readOnly)", it.Key())
+		}
+		if name := string(it.Key()); version < 2 && slices.Contains([]string{"insert", "update", "delete"}, name) {
+			return nil, needsVersion2(name)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", it.Key(), err)
@@ -169,18 +232,46 @@ func parseMask(v doc.Raw) (m mask, err error) {
 
 // checkFilters parses the filters with placeholders for their variables.
 func (r *rule) checkFilters(b *binder) error {
-	for i, filter := range []doc.Raw{r.read, r.write} {
-		if filter == nil {
+	b.compared = nil
+	for _, part := range []struct {
+		name   string
+		filter doc.Raw
+	}{{"read", r.read}, {"write", r.write}, {"insert", r.insert}, {"update", r.update}, {"delete", r.delete}} {
+		if part.filter == nil {
 			continue
 		}
-		f, err := parseFilter(b.branch(filter))
-		if err = cmp.Or(b.err, err); err != nil {
-			return fmt.Errorf("%s: %w", []string{"read", "write"}[i], err)
+		f, err := parseFilter(b.branch(part.filter))
+		var paths []string
+		if err = cmp.Or(b.err, err); err == nil {
+			paths, _ = f.Reads()
 		}
-		paths, _ := f.Reads()
+		if err == nil && part.name == "update" {
+			paths, err = pathsOfVersions(paths)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", part.name, err)
+		}
 		r.tested = append(r.tested, paths...)
 	}
+	r.compared = b.compared
 	return nil
+}
+
+// pathsOfVersions validates the paths that an update rule reads, and returns them without "old." and "new.".
+func pathsOfVersions(paths []string) (within []string, err error) {
+	for _, path := range paths {
+		version, rest, _ := strings.Cut(path, ".")
+		top, _, _ := strings.Cut(rest, ".")
+		switch {
+		case version != oldVersion && version != newVersion:
+			return nil, fmt.Errorf("%.100q must begin with old or new, for the document before or after the update", path)
+		case slices.Contains([]string{doc.FieldVersion, doc.FieldCreatedAt, doc.FieldUpdatedAt}, top):
+			return nil, fmt.Errorf("%s is not available (use it in the write filter)", path)
+		case rest != "":
+			within = append(within, rest)
+		}
+	}
+	return within, nil
 }
 
 // parseFilter parses a filter without variables. No option of a user's query applies to it.
@@ -202,6 +293,23 @@ func (p *Policy) Derives(field, from string) error {
 	}
 	return nil
 }
+
+// Compared lists the fields that some rule compares with a variable, in order.
+func (p *Policy) Compared() (paths []string) {
+	for _, r := range p.rules {
+		paths = append(paths, r.compared...)
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
+
+// HidesRows reports whether some rule has a read filter.
+func (p *Policy) HidesRows() bool {
+	return slices.ContainsFunc(p.Roles(), func(role string) bool { return p.rules[role].read != nil })
+}
+
+// Exempt lists the roles that the policy names as exempt, and admin. It is nil if the policy has no such list.
+func (p *Policy) Exempt() []string { return p.exempt }
 
 // Concealed lists the paths that some rule hides or masks, in order.
 func (p *Policy) Concealed() (paths []string) {

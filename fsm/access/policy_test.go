@@ -216,23 +216,29 @@ func FuzzPolicy(f *testing.F) {
 		f.Add(rule, `{"x": 1}`, `{"a": 1}`)
 	}
 	f.Add(`{"read": {"$or": [{"a": "$$user.claims.x"}, {"b": {"$in": "$$user.claims.y"}}]}, "hidden": ["b.c"], "masked": ["a"]}`, `{"x": {"$gt": 0}, "y": [1]}`, `{"a": 1, "b": [1, {"c": 2}]}`)
+	f.Add(`{"read": {"a": {"$in": "$$lookup.l"}}, "update": {"old.a": "$$user.claims.x"}, "delete": false}`, `{"x": 1}`, `{"a": 1}`)
 	f.Fuzz(func(t *testing.T, rule, claims, document string) {
 		_, _ = DecodeSubject([]byte(claims))
 		_, _ = DecodeReads([]byte(rule))
-		policy, err := doc.Form2.FromJSON([]byte(`{"roles": {"r": ` + rule + `}}`))
-		if err != nil {
-			return
-		}
-		_, _ = Parse(policy)
-		r := bindPolicy(policy, claims, "r")
-		body, err := doc.Form2.FromJSON([]byte(document))
-		if err != nil || body.Kind() != doc.KindMap || !r.LimitsReads() || checkBytes(r.EncodeReads()) != nil {
-			return
-		}
-		remote, err := DecodeReads(r.EncodeReads())
-		here, there := api.Document{ID: "d", Body: body}, api.Document{ID: "d", Body: body}
-		if err != nil || r.Show(&here) != remote.Show(&there) || !doc.Raw(here.Body).Equal(there.Body) || checkBytes(here.Body) != nil {
-			t.Fatalf("%s here, %s there: %v", doc.Raw(here.Body), doc.Raw(there.Body), err)
-		}
+		checkForwarding(t, `{"roles": {"r": `+rule+`}}`, claims, document)
+		checkForwarding(t, version2(rule), claims, document)
 	})
+}
+
+func checkForwarding(t *testing.T, text, claims, document string) {
+	policy, err := doc.Form2.FromJSON([]byte(text))
+	if err != nil {
+		return
+	}
+	_, _ = Parse(policy)
+	r := bindPolicy(policy, claims, "r").With([]doc.Raw{valueOf(t, `[1, "a"]`)})
+	body, err := doc.Form2.FromJSON([]byte(document))
+	if err != nil || body.Kind() != doc.KindMap || !r.LimitsReads() || checkBytes(r.EncodeReads()) != nil {
+		return
+	}
+	remote, err := DecodeReads(r.EncodeReads())
+	here, there := api.Document{ID: "d", Body: body}, api.Document{ID: "d", Body: body}
+	if err != nil || r.Show(&here) != remote.Show(&there) || !doc.Raw(here.Body).Equal(there.Body) || checkBytes(here.Body) != nil {
+		t.Fatalf("%s here, %s there: %v", doc.Raw(here.Body), doc.Raw(there.Body), err)
+	}
 }

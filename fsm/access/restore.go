@@ -84,7 +84,7 @@ func (f *field) restoreObject(path string, stored, seen, next doc.Raw) (doc.Raw,
 // fields of another.
 func (f *field) restoreArray(path string, stored, seen, next doc.Raw) (doc.Raw, *api.Error) {
 	out := doc.AppendArrayHead(nil, next.Len())
-	moved := movesObjects(seen, next)
+	moved := movesObjects(seen, next) || replacesObjects(seen, next)
 	for old, was, is := stored.Iter(), seen.Iter(), next.Iter(); !moved && is.Next(); {
 		value := is.Value()
 		if old.Next() && was.Next() {
@@ -137,6 +137,74 @@ func movesObjects(seen, next doc.Raw) bool {
 		}
 	}
 	return false
+}
+
+// replacesObjects reports whether a write puts another object in the place of one, as far as their visible fields
+// tell. That is so if none of several fields keeps its value. It is also so if the object loses all the values
+// that set it apart from the other elements, and gets such a value of another, as after a move with an edit.
+func replacesObjects(seen, next doc.Raw) bool {
+	if next.Equal(seen) {
+		return false
+	}
+	was, is := membersOf(seen), membersOf(next)
+	holders := map[string]int{}
+	for _, members := range was {
+		for member := range members {
+			holders[member]++
+		}
+	}
+	for i := range min(len(was), len(is)) {
+		keepsAny, keepsOwn, takes := false, false, false
+		for member := range is[i] {
+			unique := holders[member] == 1
+			keepsAny = keepsAny || was[i][member]
+			keepsOwn = keepsOwn || was[i][member] && unique
+			takes = takes || !was[i][member] && unique
+		}
+		if len(was[i]) > 1 && (!keepsAny || takes && !keepsOwn && hasOwn(was[i], holders)) {
+			return true
+		}
+	}
+	return false
+}
+
+func hasOwn(members map[string]bool, holders map[string]int) bool {
+	for member := range members {
+		if holders[member] == 1 {
+			return true
+		}
+	}
+	return false
+}
+
+// membersOf returns, for each element of an array, the set of its fields with their values.
+func membersOf(array doc.Raw) (all []map[string]bool) {
+	for element := array.Iter(); element.Next(); {
+		members := map[string]bool{}
+		for it := element.Value().Iter(); element.Value().Kind() == doc.KindMap && it.Next(); {
+			members[string(doc.AppendKey(doc.AppendText(nil, it.Key()), doc.Sorted(it.Value())))] = true
+		}
+		all = append(all, members)
+	}
+	return all
+}
+
+// copiesOf counts the strings in a value that are among some masks, and are not in a masked field. f may be nil.
+func (f *field) copiesOf(masks map[string]bool, v doc.Raw) (n int) {
+	if f != nil && f.masked {
+		return 0
+	}
+	if text, ok := v.Text(); ok && masks[string(text)] {
+		return 1
+	}
+	for it := v.Iter(); it.Next(); {
+		inner := f
+		if f != nil && v.Kind() != doc.KindArray {
+			inner = f.inside[string(it.Key())]
+		}
+		n += inner.copiesOf(masks, it.Value())
+	}
+	return n
 }
 
 // holdsMask reports whether a value has a mask in a masked field.

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"errors"
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
@@ -21,14 +22,29 @@ type Rules struct {
 	Read, Write                 *query.Filter // nil: all documents. They include the prefixes.
 	Hidden, Masked, ReadOnly    []string      // dotted paths, in order
 
-	concealed *field  // nil: no field is hidden or masked
-	reads     doc.Raw // the read filter and the concealed fields, as a rule
+	// IndexedSearch says that searches may read their index, which changes the scores of $search.
+	IndexedSearch bool
+
+	operations operations
+	concealed  *field  // nil: no field is hidden or masked
+	reads      doc.Raw // the read filter and the concealed fields, as a rule
+	identity   string  // see ReadIdentity
+
+	lookups []Lookup // whose values are missing
+	source  *source  // nil: there are none
 }
 
-// ReadsAlike reports whether two sets of rules show the same documents and fields.
-func (r *Rules) ReadsAlike(other *Rules) bool {
-	return r.EncodeReads().Equal(other.EncodeReads())
+// ReadIdentity is equal for rules that show the same documents and fields at any one time. It does not depend on the
+// values of their lookups.
+func (r *Rules) ReadIdentity() string {
+	if r == nil {
+		return ""
+	}
+	return r.identity
 }
+
+// ReadsAlike compares the ReadIdentity of two sets of rules.
+func (r *Rules) ReadsAlike(other *Rules) bool { return r.ReadIdentity() == other.ReadIdentity() }
 
 // LimitsReads reports whether a document or a field may be hidden or masked.
 func (r *Rules) LimitsReads() bool { return r != nil && r.reads != nil }
@@ -198,15 +214,30 @@ func (r *Rules) EncodeReads() doc.Raw {
 	return r.reads
 }
 
-// DecodeReads returns rules for reading from the result of EncodeReads. They refer to b.
+// DecodeReads returns rules for reading from the result of EncodeReads.
 func DecodeReads(b []byte) (*Rules, error) {
 	if err := checkBytes(b); err != nil {
 		return nil, err
 	}
-	bound, err := parseRule(b)
+	r := Rules{Policy: true}
+	var parts []doc.Raw
+	for it := doc.Raw(b).Iter(); it.Next(); {
+		if string(it.Key()) == indexedSearch {
+			r.IndexedSearch = true
+		} else {
+			parts = append(parts, object(string(it.Key()), it.Value()))
+		}
+	}
+	if doc.Raw(b).Kind() != doc.KindMap {
+		return nil, errors.New("the rules of a forwarded request are damaged")
+	}
+	bound, err := parseRule(merge(parts...), 1)
 	if err != nil {
 		return nil, err
 	}
 	bound.write = nil
-	return compile(bound, Rules{Policy: true}), nil
+	return compile(bound, r), nil
 }
+
+// indexedSearch is the field of EncodeReads for Rules.IndexedSearch.
+const indexedSearch = "indexedSearch"

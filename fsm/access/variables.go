@@ -111,11 +111,18 @@ var noDocuments = object("$alwaysFalse", doc.AppendInt(nil, 1))
 // binder replaces the variables of filters. A value only ever becomes the operand of a comparison or a
 // $literal, so that it cannot act as an operator or a pattern.
 type binder struct {
+	policy  *Policy
 	subject *Subject // nil: the filters are only checked, with placeholders
 
-	variables int   // how many were replaced
-	missing   bool  // the current condition has a variable without a value
-	err       error // the first misplaced or unknown variable
+	// For lookups.
+	collection string // that has the policy
+	table      *lookupTable
+	reading    bool // it binds a read filter
+
+	variables int      // how many were replaced
+	compared  []string // the fields that are compared with one
+	missing   bool     // the current condition has a variable without a value
+	err       error    // the first misplaced or unknown variable
 }
 
 // branch binds a whole filter or one alternative of it. With a missing value it matches nothing.
@@ -136,7 +143,12 @@ func (b *binder) conditions(filter doc.Raw, negated bool) doc.Raw {
 	if filter.Kind() != doc.KindMap {
 		return b.constant(filter)
 	}
-	return rewrite(filter, func(name string, v doc.Raw) doc.Raw {
+	var arrays []doc.Raw
+	bound := rewrite(filter, func(name string, v doc.Raw) doc.Raw {
+		if !negated && name != doc.FieldID && !strings.HasPrefix(name, "$") && comparesVariable(v) {
+			b.compared = append(b.compared, name)
+			arrays = append(arrays, arrayTests(name)...)
+		}
 		switch name {
 		case "$and", "$or", "$nor":
 			return rewrite(v, func(_ string, part doc.Raw) doc.Raw {
@@ -150,6 +162,9 @@ func (b *binder) conditions(filter doc.Raw, negated bool) doc.Raw {
 		case "$eq", "$ne", "$gt", "$gte", "$lt", "$lte":
 			return b.operand(v)
 		case "$in", "$nin":
+			if lookup, ok := lookupName(v); ok && name == "$in" && !negated && b.policy.Version >= 2 {
+				return b.lookup(lookup)
+			}
 			return b.list(v)
 		case "$expr":
 			return b.expression(v)
@@ -163,6 +178,40 @@ func (b *binder) conditions(filter doc.Raw, negated bool) doc.Raw {
 		}
 		return b.constant(v)
 	})
+	if b.policy.Version < 2 || len(arrays) == 0 {
+		return bound
+	}
+	return allOf(bound, object("$nor", array(arrays...)))
+}
+
+// comparesVariable reports whether the condition of a field has a comparison with a variable, which one
+// element of an array would satisfy.
+func comparesVariable(condition doc.Raw) bool {
+	for it := condition.Iter(); condition.Kind() == doc.KindMap && it.Next(); {
+		switch string(it.Key()) {
+		case "$eq", "$gt", "$gte", "$lt", "$lte", "$in":
+			found := isVariable(it.Value())
+			for element := it.Value().Iter(); !found && element.Next(); {
+				found = isVariable(element.Value())
+			}
+			if found {
+				return true
+			}
+		}
+	}
+	return isVariable(condition)
+}
+
+// arrayTests returns filters, one of which matches if a path leads to or through an array. A position in the path
+// selects one element, so it needs none.
+func arrayTests(path string) (tests []doc.Raw) {
+	names := strings.Split(path, ".")
+	for i := range names {
+		if i+1 == len(names) || !isIndex(names[i+1]) {
+			tests = append(tests, object(strings.Join(names[:i+1], "."), object("$type", doc.AppendString(nil, "array"))))
+		}
+	}
+	return tests
 }
 
 func isVariable(v doc.Raw) bool {
@@ -179,6 +228,8 @@ func (b *binder) operand(v doc.Raw) doc.Raw {
 	path, isClaim := strings.CutPrefix(name, "$$user.claims.")
 	b.variables++
 	switch {
+	case strings.HasPrefix(name, lookupPrefix):
+		b.fail(`%.100s is misplaced: a lookup is the whole list of an $in that is not negated, in a policy with "version": 2`, name)
 	case name != "$$user.id" && name != "$$user.roles" && (!isClaim || path == ""):
 		b.fail("unknown variable %.100q (use $$user.id, $$user.roles or $$user.claims.NAME)", name)
 	case b.subject == nil:
@@ -211,7 +262,7 @@ func (b *binder) list(v doc.Raw) doc.Raw {
 }
 
 func (b *binder) expression(v doc.Raw) doc.Raw {
-	if name, _ := v.Str(); name != "$$user" && !strings.HasPrefix(name, "$$user.") {
+	if name, _ := v.Str(); name != "$$user" && !strings.HasPrefix(name, "$$user.") && !b.namesLookup(name) {
 		return rewrite(v, func(key string, part doc.Raw) doc.Raw {
 			before := b.variables
 			if key != "$literal" {
@@ -228,6 +279,11 @@ func (b *binder) expression(v doc.Raw) doc.Raw {
 		return doc.AppendString(nil, "$placeholder") // the parser would check the type of a constant
 	}
 	return object("$literal", value)
+}
+
+// namesLookup is false in version 1, where an expression may have its own variable of that name.
+func (b *binder) namesLookup(name string) bool {
+	return b.policy.Version >= 2 && strings.HasPrefix(name, lookupPrefix)
 }
 
 // constant rejects the variables in a value.

@@ -2,6 +2,7 @@ package access
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -84,6 +85,8 @@ func (g *Guard) Merge(next doc.Raw, maxBytes int) (doc.Raw, *api.Error) {
 		return next, g.checkInsert(next)
 	case !r.CanWrite(&g.stored):
 		return nil, denied("does not allow changing this document")
+	case next == nil && !matches(r.operations.delete, &g.stored):
+		return nil, denied("does not allow deleting this document")
 	case next == nil:
 		return nil, nil
 	}
@@ -98,6 +101,9 @@ func (g *Guard) Merge(next doc.Raw, maxBytes int) (doc.Raw, *api.Error) {
 		return next, nil
 	}
 	merged, e := r.concealed.restore("", g.stored.Body, g.Visible.Body, next)
+	if e == nil {
+		e = r.checkMasks(g.Visible.Body, next)
+	}
 	if e == nil && len(merged) > maxBytes {
 		e = api.Refuse(api.CodeDocumentTooLarge, "with its hidden and masked fields, the document would have more than %d bytes", maxBytes)
 	}
@@ -105,11 +111,16 @@ func (g *Guard) Merge(next doc.Raw, maxBytes int) (doc.Raw, *api.Error) {
 	return merged, e
 }
 
+// knowsPart reports whether the new version may have fields that the user has neither seen nor written.
+func (g *Guard) knowsPart() bool {
+	return g.rules.ConcealsFields() && (g.Visible.Body != nil || g.merged != nil)
+}
+
 // Known returns what the user knows of a body that is about to be stored: the visible fields, and what the
 // user has written.
 func (g *Guard) Known(body doc.Raw) doc.Raw {
 	switch {
-	case !g.rules.ConcealsFields() || g.Visible.Body == nil || body == nil:
+	case !g.knowsPart() || body == nil:
 		return body
 	case body.Equal(g.merged):
 		return g.written
@@ -119,7 +130,7 @@ func (g *Guard) Known(body doc.Raw) doc.Raw {
 
 // Complete puts the concealed fields of a body back into a changed version of what Known has returned.
 func (g *Guard) Complete(body, changed doc.Raw) (doc.Raw, *api.Error) {
-	if !g.rules.ConcealsFields() || g.Visible.Body == nil {
+	if !g.knowsPart() {
 		return changed, nil
 	}
 	return g.rules.concealed.restore("", body, g.Known(body), changed)
@@ -147,8 +158,8 @@ func (r *Rules) unchangeable() []string {
 func (g *Guard) checkInsert(body doc.Raw) *api.Error {
 	r := g.rules
 	var filtered []string
-	if r.Write != nil {
-		filtered, _ = r.Write.Reads()
+	if deciding := cmp.Or(r.operations.insert, r.Write); deciding != nil {
+		filtered, _ = deciding.Reads()
 	}
 	for _, path := range slices.Concat(r.Hidden, r.ReadOnly) {
 		decides := func(read string) bool { return strings.HasPrefix(read+".", path+".") }
@@ -156,16 +167,57 @@ func (g *Guard) checkInsert(body doc.Raw) *api.Error {
 			return denied("does not allow setting the field %s", path)
 		}
 	}
-	if g.stored.Body == nil {
-		return nil
+	if e := r.checkMasks(nil, body); e != nil || g.stored.Body == nil {
+		return e
 	}
 	return cmp.Or(g.Admit(body), api.Refuse(api.CodeAlreadyExists, "the ID is taken by a document that the user may not read (choose another ID)"))
 }
 
-// Admit checks the body that will be stored against the write filter.
+// Admit checks the body that will be stored against the write filter, and the rule for inserts or updates.
 func (g *Guard) Admit(body doc.Raw) *api.Error {
-	if g.next.Body = body; body != nil && !g.rules.CanWrite(&g.next) {
+	g.next.Body = body
+	switch r := g.rules; {
+	case r == nil || body == nil:
+	case !r.CanWrite(&g.next):
 		return denied("does not allow the document that this write would store")
+	case g.Visible.Body == nil && !matches(r.operations.insert, &g.next):
+		return denied("does not allow inserting this document")
+	case g.Visible.Body != nil && !r.operations.allowsUpdate(&g.stored, &g.next):
+		return denied("does not allow this update")
+	}
+	return nil
+}
+
+// Undelete is Merge for a document that the user restores. The protected fields are those of its last version, which
+// the user may read. Admit then treats it as an insert.
+func (g *Guard) Undelete(last api.Document, next doc.Raw, maxBytes int) (doc.Raw, *api.Error) {
+	before := g.rules.Guard(g.next.ID, last, g.next.UpdatedAt)
+	merged, e := before.Merge(next, maxBytes)
+	g.written, g.merged = before.written, before.merged
+	return merged, e
+}
+
+// checkMasks rejects a write that would store a mask in place of a value: in a masked field that has none, or
+// in another field, as after a rename. seen is nil for an insert.
+func (r *Rules) checkMasks(seen, next doc.Raw) *api.Error {
+	for _, path := range r.Masked {
+		was, is := valuesAt(seen, path), valuesAt(next, path)
+		shown := map[string]bool{}
+		for _, v := range was {
+			shown[fmt.Sprint(v.positions)] = true
+		}
+		if slices.ContainsFunc(is, func(v located) bool { return isMask(v.value) && !shown[fmt.Sprint(v.positions)] }) {
+			return denied("masks the field %s, which has no stored value that a mask could stand for", path)
+		}
+		masks := map[string]bool{}
+		for _, v := range was {
+			if text, _ := v.value.Str(); text != stars || len(is) < len(was) { // stars alone may be ordinary text
+				masks[text] = true
+			}
+		}
+		if len(masks) > 0 && r.concealed.copiesOf(masks, next) > r.concealed.copiesOf(masks, seen) {
+			return denied("masks the field %s, so its value cannot be copied or moved", path)
+		}
 	}
 	return nil
 }
@@ -203,6 +255,9 @@ func valuesAt(body doc.Raw, path string) (found []located) {
 	walk(located{value: body, end: len(body)}, strings.Split(path, "."))
 	return found
 }
+
+// HasPath reports whether a path of a rule reaches a value in a document.
+func HasPath(body doc.Raw, path string) bool { return len(valuesAt(body, path)) > 0 }
 
 // withValues replaces values of a body with as many others.
 func withValues(body doc.Raw, old, others []located) doc.Raw {

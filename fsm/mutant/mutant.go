@@ -178,6 +178,11 @@ const (
 	JobUnguarded         Name = "job-unguarded"          // an attempt of a job writes although another one has gone on
 	VisitUnfenced        Name = "visit-unfenced"         // a batch of a submitted job commits without validating its checkpoint
 	CheckpointLeftBehind Name = "checkpoint-left-behind" // a job's checkpoint that moves is not deleted, so an earlier runner goes on
+	NameUnprotected      Name = "name-unprotected"       // a name loses its access policy with its collection
+	LookupUnvalidated    Name = "lookup-unvalidated"     // a read keeps the values of a policy's lookup that have changed during it
+	LookupUnread         Name = "lookup-unread"          // a commit does not depend on the lookups of a policy
+	LookupNotFollowed    Name = "lookup-not-followed"    // a live query keeps the first values of a policy's lookup
+	ErasureUnfenced      Name = "erasure-unfenced"       // a transaction commits although an erasure has removed what it has scanned
 	ResidentStale        Name = "resident-stale"         // the codes in memory do not learn which entries were written
 	ResidentTimeless     Name = "resident-timeless"      // the codes in memory serve a read from before they were built
 	RevertUnordered      Name = "revert-unordered"       // a revert ignores the references and unique values between documents

@@ -57,6 +57,8 @@ type Counter interface {
 	Count(ctx context.Context, s *Search) (Statistics, error)
 	// CountDocument returns what one document adds to the sums, for a transaction's own writes.
 	CountDocument(d *api.Document) (Statistics, error)
+	// Terms returns, in order, those names of some statistics that are index keys of the query's terms.
+	Terms(Statistics) []string
 }
 
 // Statistics are counts by name.

@@ -26,6 +26,8 @@ type Search struct {
 	First  int           // how many of the best documents are wanted; 0: all
 
 	Documents uint64 // about how many the searched groups have
+	// Unscored says that the index has entries of hidden fields. It may only supply candidates, without scores.
+	Unscored bool
 
 	x    *execution
 	kind *RankKind
@@ -188,14 +190,19 @@ func runRanked(ctx context.Context, q *Request, storage Storage) (*Result, error
 			return nil, err
 		}
 	}
-	if !q.searchesIndex(&indexes[i]) {
-		return rankVisible(ctx, q, storage)
-	}
 	x := newExecution(q, storage)
 	x.IDs, x.ran.Entries = 1, make([]uint64, 1) // costs as lookups by ID
 	s := &Search{Index: &indexes[i], Filter: x.filter, Documents: docs * x.groups(), x: x, kind: q.Rank.Kind(), done: ctx.Err}
 	s.push = func(d *api.Document) bool { return x.push(ctx, d) }
-	switch counter, ok := q.Rank.Ranker.(Counter); {
+	counter, ok := q.Rank.Ranker.(Counter)
+	if ok && q.Rules != nil {
+		if res, err := searchVisible(ctx, s, counter); res != nil || err != nil {
+			return res, err
+		}
+	}
+	switch {
+	case !q.searchesIndex(&indexes[i]):
+		return rankVisible(ctx, q, storage)
 	case q.Access.PlanOnly:
 	case q.Rank.Counting && ok:
 		var stats Statistics

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"maps"
 	"math"
 	"slices"
 
@@ -116,6 +117,22 @@ func (r *ranker) CountDocument(d *api.Document) (scan.Statistics, error) {
 	return r.record(dictionaryOfDocument(&keys))
 }
 
+func (*ranker) Terms(stats scan.Statistics) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(stats)), func(name string) bool { return name[0] != keyPosting })
+}
+
+// offerCandidates offers each document that has an entry of any leaf.
+func offerCandidates(ctx context.Context, s *scan.Search, all cursors) error {
+	for from := (docKey{}); ctx.Err() == nil; {
+		d, ok := all.first(from)
+		if !ok || !s.Offer(scan.Hit{Partition: d.partition, ID: d.id}) {
+			break
+		}
+		from = d.next()
+	}
+	return cmp.Or(all.err(), ctx.Err())
+}
+
 func (r *ranker) newCandidate() *candidate {
 	return &candidate{has: make([]match, len(r.leaves)), payloads: make([][]byte, len(r.leaves))}
 }
@@ -137,6 +154,9 @@ func (r *ranker) Search(ctx context.Context, s *scan.Search) error {
 	slices.SortStableFunc(essential, func(a, b int) int { return cmp.Compare(r.leaves[b].docs, r.leaves[a].docs) })
 	all, queue, c := newCursors(s, keys), hitQueue{search: s}, r.newCandidate()
 	defer all.close()
+	if s.Unscored {
+		return offerCandidates(ctx, s, all)
+	}
 	promising := func() bool {
 		score, m := r.evaluate(c)
 		if mutant.On(mutant.SearchSkipsTooMuch) {

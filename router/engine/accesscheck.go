@@ -11,7 +11,9 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine/auth"
 )
 
 // checkAccess serves api.AccessCheck with the functions that decide real requests. It runs no hook, so it does
@@ -34,8 +36,11 @@ func (s *Session) checkAccess(ctx context.Context, req *api.AccessRequest) (*api
 		return nil, e
 	}
 	scope := s.e.Auth.ScopeOf(who)
-	rules := scope.Rules(q.Collection)
-	decision := &api.AccessDecision{Rules: describeRules(rules)}
+	rules, lookups, e := s.completeRules(ctx, v, scope.Rules(q.Collection), who == s.caller)
+	if e != nil {
+		return nil, e
+	}
+	decision := &api.AccessDecision{Rules: append(describeRules(rules), lookups...)}
 	if subject := scope.Subject(); subject != nil {
 		decision.Roles = subject.Roles
 	}
@@ -46,13 +51,47 @@ func (s *Session) checkAccess(ctx context.Context, req *api.AccessRequest) (*api
 		if decision.Document, denial, e = s.decide(ctx, &q, rules); e != nil {
 			return nil, e
 		}
-	case rules != nil && (access.MatchesNothing(rules.Read) && q.Operation != api.AccessInsert || access.MatchesNothing(rules.Write) && q.Operation != api.AccessRead):
+	case allowsNone(rules, q.Operation):
 		denial = api.Refuse(api.CodeNotAllowed, "the access policy allows it for no document")
 	}
 	if decision.Allowed = denial == nil; denial != nil {
 		decision.Reason = strings.TrimSuffix(strings.TrimPrefix(denial.Message, "permission denied: "), " (see idb access why)")
 	}
 	return &api.AccessReply{Decision: decision}, nil
+}
+
+// completeRules reads the lookups of some rules, and describes each in a line. The values of another user's need the
+// read permission.
+func (s *Session) completeRules(ctx context.Context, v *placement.View, rules *access.Rules, own bool) (_ *access.Rules, lines []string, e *api.Error) {
+	if len(rules.Lookups()) == 0 {
+		return rules, nil, nil
+	}
+	for _, l := range rules.Lookups() {
+		if caller := s.e.Auth.ScopeOf(s.caller); !own && !caller.Has(api.RightRead, l.Collection) {
+			return nil, nil, auth.Denial(caller.User(), api.RightRead, l.Collection)
+		}
+		lines = append(lines, fmt.Sprintf("lookup %s: %s of %s where %s", l.Name, l.Field, l.Collection, doc.Form2.AppendJSON(nil, l.Filter)))
+	}
+	now, e := s.e.SnapshotNow(ctx)
+	if e != nil {
+		return nil, nil, e
+	}
+	found, e := s.e.Commits.ReadLookups(ctx, v, rules, now, true)
+	if e != nil {
+		return nil, nil, e
+	}
+	return found.Rules, lines, nil
+}
+
+// allowsNone reports whether rules allow an operation for no document.
+func allowsNone(r *access.Rules, operation string) bool {
+	if r == nil {
+		return false
+	}
+	filters := r.Operation(operation)
+	return access.MatchesNothing(r.Read) && operation != api.AccessInsert ||
+		access.MatchesNothing(r.Write) && operation != api.AccessRead ||
+		len(filters) > 0 && !slices.ContainsFunc(filters, func(f *query.Filter) bool { return !access.MatchesNothing(f) })
 }
 
 // splitDocuments validates the documents of a query, and moves their _id into its ID.
@@ -184,6 +223,13 @@ func describeRules(r *access.Rules) (lines []string) {
 		return string(doc.Form2.AppendJSON(nil, f.Raw()))
 	}
 	lines = []string{"policy rules: " + strings.Join(r.Roles, ", "), "read: " + filter(r.Read), "write: " + filter(r.Write)}
+	for _, operation := range []string{api.AccessInsert, api.AccessUpdate, api.AccessDelete} {
+		for _, f := range r.Operation(operation) {
+			if f != nil && (r.Write == nil || !f.Raw().Equal(r.Write.Raw())) {
+				lines = append(lines, operation+": "+filter(f))
+			}
+		}
+	}
 	fields := func(what string, paths []string) {
 		if len(paths) > 0 {
 			lines = append(lines, fmt.Sprintf("%s: %s", what, strings.Join(paths, ", ")))

@@ -444,3 +444,34 @@ func TestPrefixesAreRules(t *testing.T) {
 		c.expect(api.CodeNotAllowed, e)
 	}
 }
+
+// A search under a policy of version 2 reads its index if that has fewer entries than there are visible documents.
+func TestIndexedSearchUnderPolicy(t *testing.T) {
+	c := newReadCluster(t)
+	c.setPolicy(api.CodeOK, c.admin, api.AlterSetPolicy, api.PolicyAccess, `{"version": 2, "roles": {"member": {"read": {"owner": "$$user.id"}}}}`)
+	put := func(id, owner, title string) { c.Put("n1", "items", id, routertest.M{"owner": owner, "title": title}) }
+	for i := range 300 {
+		put(fmt.Sprint("mine", i), "ada", "common")
+	}
+	put("rare1", "ada", "rare common")
+	put("rare2", "ada", "rare rare")
+	c.CreateIndex(t, "items", routertest.By("owner"))
+	c.CreateIndex(t, "items", api.IndexSpec{Name: "default", Kind: api.SearchIndex, Options: routertest.Value(t, `{"mappings": {"dynamic": true}}`)})
+	search := func() (found string, examined uint64) {
+		pipeline := routertest.Value(t, `[{"$search": {"text": {"query": "rare", "path": "title"}}}, {"$project": {"s": {"$meta": "searchScore"}}}]`)
+		before := c.engine.Reads.QueryStats().Docs
+		page, e := c.ada.Aggregate(t.Context(), &api.AggregateRequest{Collection: "items", Pipeline: pipeline}, nil)
+		c.expect(api.CodeOK, e)
+		return doc.Raw(page.Results).String(), c.engine.Reads.QueryStats().Docs - before
+	}
+	want, examined := search()
+	if strings.Count(want, "rare") != 2 || examined == 0 || examined > 20 {
+		t.Errorf("%s, after reading %d documents", want, examined)
+	}
+	for i := range 1000 {
+		put(fmt.Sprint("theirs", i), "bob", "rare")
+	}
+	if got, examined := search(); got != want || examined > 700 {
+		t.Errorf("with hidden documents: %s, want %s; it has read %d documents", got, want, examined)
+	}
+}

@@ -184,7 +184,8 @@ func (s *Session) listed(ctx context.Context, q *Query, what string, shape func(
 
 // sendParts reads the cursor to its end. Parts but the last go to send; the last is returned.
 func (c *Cursor) sendParts(ctx context.Context, send func([]api.Document) error) ([]api.Document, error) {
-	results := pipeline.Batches(c, partBytes)
+	results, lookups := pipeline.Batches(c, partBytes), new(exec.LookupLog)
+	ctx = lookups.With(ctx)
 	var last []api.Document
 	for total := 0; ; {
 		var next exec.Batch
@@ -201,6 +202,9 @@ func (c *Cursor) sendParts(ctx context.Context, send func([]api.Document) error)
 		if last != nil {
 			if err := send(last); err != nil {
 				return nil, err
+			}
+			if e := c.session.e.Reads.CheckLookups(ctx, lookups); e != nil { // the client may have taken long
+				return nil, e
 			}
 		}
 		last = next.Docs

@@ -23,7 +23,7 @@ import (
 // The results of the record are: the request's fingerprint, the request ID, the collection's number, and
 // then the response.
 
-// responseResult is the index of the response among the results. It is empty after an erasure.
+// responseResult is the index of the response among the results. It is empty after an erasure, and if it had a key of a vault.
 const responseResult = 3
 
 // Attempt is one execution of a request that changes something. One goroutine uses it.
@@ -34,11 +34,12 @@ type Attempt struct {
 	Response []byte
 	Time     uint64
 
-	s           *Session
-	record      string // its ID; empty: there is no key
-	fingerprint []byte
-	number      uint32 // of the collection when the first attempt began; 0: there was none
-	repeated    bool   // another attempt began earlier
+	s            *Session
+	record       string // its ID; empty: there is no key
+	fingerprint  []byte
+	number       uint32 // of the collection when the first attempt began; 0: there was none
+	repeated     bool   // another attempt began earlier
+	returnedKeys bool   // a write has returned documents of a key vault
 }
 
 // Idempotency identifies a request in all its attempts, for RecordRetention.
@@ -89,7 +90,7 @@ func (a *Attempt) load(ctx context.Context, tx *session.Tx) error {
 	a.number, a.repeated = uint32(number), true
 	if len(record.results) > responseResult {
 		if a.Response, _ = record.results[responseResult].Bytes(); len(a.Response) == 0 {
-			return api.Refuse(api.CodeOutcomeExpired, "the request was completed, and its response has been erased")
+			return api.Refuse(api.CodeOutcomeExpired, "the request was completed, and its response had a key of a vault, or has been erased")
 		}
 		a.Time = uint64(record.updated)
 	}
@@ -101,6 +102,9 @@ func (a *Attempt) store(ctx context.Context, tx *session.Tx, response []byte) er
 	record.results = []doc.Raw{doc.AppendBytes(nil, a.fingerprint), doc.AppendBytes(nil, a.ID.AppendTo(nil)), doc.AppendInt(nil, int64(a.number))}
 	if len(response) > maxRecordedDocument {
 		return api.Refuse(api.CodeQueryTooLarge, "the response has more than 1 MiB, which cannot be kept for an idempotency key (return fewer documents or fields)")
+	}
+	if response != nil && (a.returnedKeys || a.s.e.mayHaveKeys(tx)) {
+		response = []byte{}
 	}
 	if response != nil {
 		record.results = append(record.results, doc.AppendBytes(nil, response))
@@ -169,6 +173,7 @@ func (a *Attempt) Write(ctx context.Context, collection string, items []api.Writ
 		item.RequestID = a.ItemID(i)
 		item.FullLanguage = (item.Op == api.OpUpdate || item.Op == api.OpUpsert) && level >= placement.Level4
 		binding.Creates = binding.Creates || session.Creates(item.Op)
+		a.returnedKeys = a.returnedKeys || item.ReturnDoc && a.s.e.isVault(collection)
 	}
 	// A collection that took the name since the first attempt has no record of that attempt.
 	pinned := a.repeated && a.number != 0

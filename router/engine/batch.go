@@ -249,7 +249,7 @@ func (b *batch) commitRun(ctx context.Context, tx *session.Tx, first int, result
 		}
 		next = sessionRecord{id: record.id, guard: b.Retry.guard(first + len(results) - 1), number: record.number, results: slices.Clip(record.results)}
 		for i := range results {
-			next.results = append(next.results, results[i].encode(first+i))
+			next.results = append(next.results, results[i].encode(first+i, false))
 		}
 		guard := b.Retry.guard(first)
 		if mutant.On(mutant.RunGuardsLast) {

@@ -237,7 +237,7 @@ func (sc *sharedCommit) buffer(ctx context.Context, validate bool) error {
 		w := &sc.writes[i]
 		if op := w.b.Retry; op != nil {
 			record := sessionRecord{id: w.record, guard: op.guard(0), number: op.Number}
-			record.results = append(record.results, w.result.encode(0))
+			record.results = append(record.results, w.result.encode(0, w.b.s.e.isVault(w.st.Collection)))
 			if err := record.write(ctx, sc.tx, record.guard, w.b.s.e.Opts.Clock.Now()); err != nil {
 				return err
 			}

@@ -21,6 +21,7 @@ func corePolicies() []PolicyKind {
 		{Name: api.PolicySchema, Check: checkSchema, Copies: last},
 		{Name: api.PolicyAccess, Check: checkAccessPolicy, Copies: first},
 		{Name: api.PolicyReferences, Check: checkReferences, Copies: last},
+		{Name: api.PolicyCascades, Check: checkCascades, Copies: last},
 		{Name: api.PolicyCollation, Check: checkCollationPolicy, Copies: last},
 		{Name: api.PolicyTimeSeries, Check: checkTimeSeriesPolicy, Copies: last},
 		{Name: api.PolicyStreams, Check: checkStreamsPolicy, Copies: last},

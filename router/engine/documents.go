@@ -108,6 +108,9 @@ func (r *Engine) lockFor(ctx context.Context, caller *auth.Principal, req *api.L
 	if e := r.Auth.Authorize(caller, api.KindLock, req); e != nil {
 		return nil, e
 	}
+	if rules, e = r.Reads.CompleteRules(ctx, rules); e != nil {
+		return nil, e
+	}
 	if !rules.Show(&reply.Result.Doc) {
 		absent := &fsm.Error{Code: api.CodeNotFound}
 		reply.Result = api.GetResult{Error: r.ToReadError(absent, router.Subject{Collection: req.Collection, ID: req.Document})}

@@ -48,7 +48,7 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 		if outcome.Document, err = fn(tx); err != nil || record.id == "" {
 			return err
 		}
-		record.results = []doc.Raw{outcome.encode(0)}
+		record.results = []doc.Raw{outcome.encode(0, s.e.mayHaveKeys(tx))}
 		return record.write(ctx, tx, 1, s.e.Opts.Clock.Now())
 	})
 	if err = cmp.Or(local.unvalidated, err); err != nil && ctx.Err() != nil && !router.CodeOf(err).Unknown() {
@@ -66,7 +66,7 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 				return nil
 			}
 			outcome = StatementResult{rejected: &api.Error{Mongo: uint32(e.Code), Message: audit.Clean(e.Message, 4<<10)}, Err: e}
-			record.results = []doc.Raw{outcome.encode(0)}
+			record.results = []doc.Raw{outcome.encode(0, false)}
 			return record.write(ctx, tx, 0, s.e.Opts.Clock.Now())
 		})
 	}

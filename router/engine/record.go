@@ -272,8 +272,8 @@ func (r *sessionRecord) write(ctx context.Context, tx *session.Tx, first int64, 
 }
 
 // encode returns a result as a session record has it. The client's values are stored as bytes: in the
-// record they might be nested too deeply.
-func (r *StatementResult) encode(index int) doc.Raw {
+// record they might be nested too deeply. A secret document is not stored.
+func (r *StatementResult) encode(index int, secret bool) doc.Raw {
 	b, n := make([]byte, 0, 32), 0
 	name := func(s string) []byte {
 		n++
@@ -286,7 +286,7 @@ func (r *StatementResult) encode(index int) doc.Raw {
 		b = doc.AppendBytes(name("u"), r.Upserted)
 	}
 	switch {
-	case len(r.Document) > maxRecordedDocument:
+	case len(r.Document) > maxRecordedDocument, r.Document != nil && secret:
 		b = doc.AppendBool(name("lost"), true)
 	case r.Document != nil:
 		b = doc.AppendBytes(name("v"), r.Document)
@@ -303,6 +303,8 @@ func (r *StatementResult) encode(index int) doc.Raw {
 	}
 	return append(doc.AppendMapHead(make([]byte, 0, len(b)+1), n), b...)
 }
+
+const lostResult = "the write was completed, and its result was too large to be kept for this retry, had a key of a vault, or has been erased"
 
 // result returns the recorded result of a statement, or nil.
 func (r *sessionRecord) result(index int) *StatementResult {
@@ -326,7 +328,7 @@ func (r *sessionRecord) result(index int) *StatementResult {
 			text, _ := v.Str()
 			out.rejected = &api.Error{Code: api.CodeBadRequest, Message: text, Mongo: uint32(intField(raw, "code"))}
 		case "lost":
-			return &StatementResult{Err: sessionError(mongoIncompleteHistory, "the write was completed, and its result was too large to be kept for this retry, or has been erased")}
+			return &StatementResult{Err: sessionError(mongoIncompleteHistory, lostResult)}
 		case "taken":
 			for all := v.Iter(); all.Next(); {
 				n, _ := all.Value().Int()

@@ -25,15 +25,19 @@ func TestRecordedResult(t *testing.T) {
 	}
 	id, _ := doc.Field(deep, "a")
 	r := StatementResult{Matched: 1, Modified: 2, Upserted: id, Document: deep}
-	if _, err := doc.Form2.Marshal(doc.Ordered{{Name: "done", Value: []any{r.encode(3)}}}); err != nil {
+	if _, err := doc.Form2.Marshal(doc.Ordered{{Name: "done", Value: []any{r.encode(3, false)}}}); err != nil {
 		t.Fatal(err)
 	}
-	record := sessionRecord{results: []doc.Raw{r.encode(3)}, updated: 7}
+	record := sessionRecord{results: []doc.Raw{r.encode(3, false)}, updated: 7}
 	if got := record.result(3); got.Matched != 1 || got.Modified != 2 || !bytes.Equal(got.Upserted, id) || !bytes.Equal(got.Document, deep) || got.Timestamp != 7 {
 		t.Errorf("%+v", got)
 	}
 	if got := record.result(2); got != nil {
 		t.Errorf("a statement that has not run: %+v", got)
+	}
+	record.results[0] = r.encode(3, true)
+	if got := record.result(3); got.Err == nil || bytes.Contains(record.results[0], deep) {
+		t.Errorf("a secret document is recorded: %+v", got)
 	}
 	old, err := doc.Form2.FromJSON([]byte(`{"i":3,"n":1,"m":1,"upserted":7,"value":{"_id":7}}`))
 	if err != nil {

@@ -38,3 +38,14 @@ func checkReferences(_ context.Context, s *Session, v *placement.View, collectio
 	}
 	return nil
 }
+
+// checkCascades validates the list of references that observe the access policy.
+func checkCascades(_ context.Context, _ *Session, v *placement.View, collection string, body doc.Raw) *api.Error {
+	if _, err := reference.DecodeChecked(body); err != nil {
+		return api.Refuse(api.CodeBadPolicy, "%s: %v", collection, err)
+	}
+	if v.Level < placement.Level5 {
+		return needsLevel5(collection + ": a reference that observes the access policy")
+	}
+	return nil
+}

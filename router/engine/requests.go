@@ -26,7 +26,14 @@ func (s *Session) get(ctx context.Context, req *api.GetRequest) (*api.GetReply, 
 
 // Scan reads documents in the order of their IDs.
 func (s *Session) Scan(ctx context.Context, req *api.ScanRequest, send router.Send) (*api.ScanPage, *api.Error) {
-	return stream(ctx, s, api.KindScan, req, send, s.e.Reads.Scan)
+	page, e := stream(ctx, s, api.KindScan, req, send, s.e.Reads.Scan)
+	if e == nil && len(page.Docs) == 1 && s.asksStreamVersion(req) {
+		e = s.revealLastEvent(ctx, req, page)
+	}
+	if e != nil {
+		return nil, e
+	}
+	return page, nil
 }
 
 // ScanPage is Scan with the parts of its response joined. It takes a copy, which the permission check may narrow.

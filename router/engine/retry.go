@@ -52,13 +52,13 @@ func (b *batch) run(ctx context.Context, collection, id string, index int, write
 			return *known, known.Err
 		}
 	}
-	r, err = b.commit(ctx, record, index, write, optimistic)
+	r, err = b.commit(ctx, collection, record, index, write, optimistic)
 	if router.CodeOf(err) == api.CodeVersionConflict {
 		b.s.e.contention.Record(collection, id)
-		r, err = b.commit(ctx, record, index, write, optimistic)
+		r, err = b.commit(ctx, collection, record, index, write, optimistic)
 	}
 	if err != nil && !final(ctx, err) {
-		r, err = b.commit(ctx, record, index, write, exact)
+		r, err = b.commit(ctx, collection, record, index, write, exact)
 	}
 	if err != nil {
 		return StatementResult{}, err
@@ -93,7 +93,7 @@ func (b *batch) record(ctx context.Context, collection, id string, index int) (*
 // commit runs a write in a transaction of its own, and adds its result to the session record unless that is
 // nil. An optimistic attempt does not read the record: its commit fails if the record is not older. An exact
 // attempt reads the record first, and returns the result of an earlier attempt if there is one.
-func (b *batch) commit(ctx context.Context, record *sessionRecord, index int, write writeFunc, how attempt) (r StatementResult, err error) {
+func (b *batch) commit(ctx context.Context, collection string, record *sessionRecord, index int, write writeFunc, how attempt) (r StatementResult, err error) {
 	var next sessionRecord
 	var last *session.Tx
 	unchanged := false // the write has changed nothing, and its reads need no validation
@@ -135,7 +135,7 @@ func (b *batch) commit(ctx context.Context, record *sessionRecord, index int, wr
 		if record == nil {
 			return nil
 		}
-		next.results = append(slices.Clip(next.results), r.encode(index))
+		next.results = append(slices.Clip(next.results), r.encode(index, b.s.e.isVault(collection)))
 		return next.write(ctx, tx, first, b.s.e.Opts.Clock.Now())
 	}
 	options := session.Options{Timeout: statementTimeout, Born: b.born}

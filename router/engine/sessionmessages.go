@@ -270,7 +270,11 @@ func (s *Session) writeRecorded(ctx context.Context, id api.RequestID, collectio
 		if reply, err = write(ctx, tx); err != nil {
 			return err
 		}
-		record.results = []doc.Raw{doc.AppendBytes(nil, api.Append(nil, &reply))}
+		kept := reply
+		if kept.Doc != nil && s.e.isVault(collection) {
+			kept = api.SessionWriteReply{Error: api.Refuse(api.CodeOutcomeExpired, "%s", lostResult)}
+		}
+		record.results = []doc.Raw{doc.AppendBytes(nil, api.Append(nil, &kept))}
 		return record.write(ctx, tx, 0, now)
 	})
 	switch {
@@ -278,6 +282,8 @@ func (s *Session) writeRecorded(ctx context.Context, id api.RequestID, collectio
 		reply.Time = last.Result().Time
 	case !errors.Is(err, errRollback):
 		return nil, err
+	case reply.Error != nil && reply.Error.Code == api.CodeOutcomeExpired:
+		return nil, reply.Error
 	case reply.Doc != nil: // the user may have lost the permission since
 		if e := s.Authorize(api.KindGet, &api.GetRequest{Collection: collection, IDs: []string{reply.Doc.ID}}); e != nil {
 			return nil, e

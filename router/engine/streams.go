@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -70,6 +71,29 @@ func (r *Engine) checkStreams(ctx context.Context, name string) *api.Error {
 		return api.Refuse(api.CodeBadCollection, "%s is not a stream collection (create one with idb stream create)", name)
 	}
 	return nil
+}
+
+// asksStreamVersion reports whether a scan is that by which an append finds the end of its stream (session.Tx.Append),
+// and an access policy may hide events from it.
+func (s *Session) asksStreamVersion(req *api.ScanRequest) bool {
+	stream, whole := strings.CutSuffix(req.Prefix, api.StreamSeparator)
+	if !req.Reverse || req.Limit != 1 || !req.NoBody || len(req.Cursor) > 0 || !whole || session.CheckStreamName(stream) != nil {
+		return false
+	}
+	isStreams := PolicyBody(s.e.Opts.Placement.View(), req.Collection, api.PolicyStreams) != nil
+	return isStreams && s.e.Auth.ScopeOf(s.caller).Restricted(req.Collection)
+}
+
+// revealLastEvent replaces the last visible event of a stream with the ID of its last one, which is only a version
+// number. Otherwise a hidden event would block all appends. A stream without a visible event stays hidden.
+func (s *Session) revealLastEvent(ctx context.Context, req *api.ScanRequest, page *api.ScanPage) *api.Error {
+	all := *req
+	all.AtTime = page.Time
+	last, e := s.e.NewSession(nil).ScanPage(ctx, all)
+	if e == nil && len(last.Docs) == 1 && last.Docs[0].ID != page.Docs[0].ID {
+		page.Docs[0] = api.Document{ID: last.Docs[0].ID, Version: 1, CreatedAt: page.Time, UpdatedAt: page.Time}
+	}
+	return e
 }
 
 func (s *Session) checkAppend(ctx context.Context, req *api.SessionWriteRequest) error {

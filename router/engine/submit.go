@@ -281,3 +281,27 @@ func jobInfo(scope auth.Scope, j *placement.Job) *api.JobInfo {
 	}
 	return info
 }
+
+// EraseFromJob returns the result of a job that has ended without the errors and IDs for which quotes is true.
+func EraseFromJob(j *placement.Job, quotes func(text, collection string) bool) (_ placement.ErasedJob, changed bool) {
+	erased := placement.ErasedJob{ID: j.ID, EndedAt: j.EndedAt, Message: j.Message, Checkpoint: j.Checkpoint}
+	c, err := decodeCheckpoint(j.Checkpoint)
+	if j.Active() || err != nil {
+		return erased, false
+	}
+	for i, d := range c.Skipped {
+		if d.ID != "" && (quotes(d.ID, d.Collection) || quotes(d.Reason, d.Collection)) {
+			c.Skipped[i].Reason, changed = placement.ErasedText, true
+			if quotes(d.ID, d.Collection) {
+				c.Skipped[i].ID = api.ErasedEvent
+			}
+		}
+	}
+	if changed {
+		erased.Checkpoint = c.encode()
+	}
+	if quotes(j.Message, j.Collection) {
+		erased.Message, changed = placement.ErasedText, true
+	}
+	return erased, changed
+}

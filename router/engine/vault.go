@@ -7,6 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 func checkVaultPolicy(_ context.Context, s *Session, v *placement.View, name string, body doc.Raw) *api.Error {
@@ -39,3 +40,12 @@ func (r *Engine) checkVaultRead(ctx context.Context, c *placement.Collection, at
 		}
 	}
 }
+
+// isVault reports whether a name is that of a key vault.
+func (r *Engine) isVault(name string) bool {
+	return PolicyBody(r.Opts.Placement.View(), name, api.PolicyKeyVault) != nil
+}
+
+// mayHaveKeys reports whether the result of a transaction may have a key of a vault. A session record must not keep
+// it, because backups have those records.
+func (r *Engine) mayHaveKeys(tx *session.Tx) bool { return tx.HasRead(r.isVault) }

@@ -24,10 +24,9 @@ func TestReplacementKeepsThePolicy(t *testing.T) {
 		c.Put("n1", "next", "a", routertest.M{})
 		c.setRule("next", `{}`)
 		for _, err := range []error{
-			c.rename("open", "tasks", api.RenameReplace),
 			c.rename("next", "tasks", api.RenameReplace),
-			c.rename("open", "tasks", api.RenameSwap),
-			c.rename("tasks", "open", api.RenameSwap),
+			c.rename("next", "tasks", api.RenameSwap),
+			c.rename("tasks", "next", api.RenameSwap),
 		} {
 			if router.CodeOf(err) != api.CodeCollectionExists {
 				t.Fatalf("a rename that weakens the policy: %v", err)
@@ -37,11 +36,19 @@ func TestReplacementKeepsThePolicy(t *testing.T) {
 		for _, err := range []error{
 			c.rename("next", "tasks", api.RenameSwap),
 			c.rename("next", "tasks", api.RenameReplace),
-			c.rename("tasks", "open", api.RenameReplace),
+			c.rename("open", "tasks", api.RenameSwap),
+			c.rename("open", "tasks", api.RenameReplace),
 		} {
 			if err != nil {
 				t.Error(err)
 			}
+		}
+		c.Put("n1", "unprotected", "a", routertest.M{"owner": "bob"})
+		if err := c.rename("unprotected", "tasks", api.RenameReplace); err != nil {
+			t.Fatal(err)
+		}
+		if d, err := c.ada.Document(t.Context(), "tasks", "a"); d != nil || err != nil {
+			t.Errorf("ada reads %v, %v", d, err)
 		}
 	})
 }

@@ -12,8 +12,10 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 func (c *consumerCluster) erasure(id string, args api.EraseArgs, value string, fields ...string) *api.JobSubmission {
@@ -171,6 +173,55 @@ func TestEraseIsChecked(t *testing.T) {
 			if _, e := tc.s.SubmitJob(t.Context(), c.erasure("bad", tc.args, "0", tc.field)); e == nil || e.Code != tc.want {
 				t.Errorf("%+v: %v", tc, e)
 			}
+		}
+	})
+}
+
+// The erased versions were the evidence of the conflict.
+func TestErasureEndsOlderTransactions(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		defer c.runSinks(0)()
+		c.Put("n1", "items", "x", routertest.M{"by": "ada"})
+		c.Put("n1", "totals", "first", routertest.M{})
+		attempts, counted := 0, 0
+		err := c.admin.Transact(t.Context(), session.Options{Timeout: time.Minute}, func(tx *session.Tx) error {
+			attempts, counted = attempts+1, 0
+			for _, err := range tx.Scan(t.Context(), api.ScanRequest{Collection: "items", Prefix: "x"}, 0) {
+				if counted++; err != nil {
+					return err
+				}
+			}
+			if attempts == 1 {
+				c.submit(*c.erasure("e", api.EraseArgs{}, `"ada"`, "items:by"))
+				c.await("e", api.JobSucceeded)
+			}
+			_, err := tx.Write(t.Context(), "totals", api.WriteItem{Op: api.OpPut, ID: "x", Body: routertest.Value(t, `{}`)})
+			return err
+		})
+		if err != nil || counted != 0 {
+			t.Errorf("a transaction that has read %d erased documents has committed: %v", counted, err)
+		}
+	})
+}
+
+func TestEraseRemovesStoredErrors(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		defer c.runSinks(0)()
+		records := api.MigrationRecords
+		c.Put("n1", "items", "x", routertest.M{"by": "ada@example.org"})
+		c.Put("n1", records, "quotes", routertest.M{"error": `cannot convert "ada@example.org"`})
+		c.Put("n1", records, "names", routertest.M{"steps": []any{routertest.M{"error": "items/x: cannot convert"}}})
+		c.Put("n1", records, "other", routertest.M{"error": `items/xy: cannot convert "ada@example.organic"`})
+		sub := c.erasure("e", api.EraseArgs{}, `"ada@example.org"`, "items:by")
+		c.submit(*sub)
+		c.await("e", api.JobSucceeded)
+		c.checkBodies(records, map[string]string{
+			"quotes": `{"error":"` + placement.ErasedText + `"}`,
+			"names":  `{"steps":[{"error":"` + placement.ErasedText + `"}]}`,
+			"other":  `{"error":"items/xy: cannot convert \"ada@example.organic\""}`,
+		})
+		if c.stores(`ada@example.org"`) {
+			t.Error("an earlier version has the identifier")
 		}
 	})
 }

@@ -466,3 +466,15 @@ func TestGuardedPush(t *testing.T) {
 		}
 	})
 }
+
+func TestUndeleteKeepsConcealedValues(t *testing.T) {
+	const last = `{"owner":"ada","note":"secret","card":"secret1","rank":1}`
+	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+		c.store("a", last)
+		c.store("a", "")
+		r, err := c.write(c.ada, api.WriteItem{Op: api.OpRestore, ID: "a", RestoreVersion: 1, ReturnDoc: true})
+		if got := c.bodies("tasks", 0)["a"]; err != nil || got != last || strings.Contains(doc.Raw(r.Doc).String(), "secret") {
+			t.Errorf("restored %s, returned %s, %v", got, doc.Raw(r.Doc), err)
+		}
+	})
+}

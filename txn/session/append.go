@@ -26,7 +26,13 @@ func (tx *Tx) Append(ctx context.Context, name string, a *api.StreamAppend) (ver
 		}
 		_, version, _ = api.ParseEventID(d.ID)
 	}
-	if !a.AnyVersion && version != a.Expected {
+	expected := a.AnyVersion || version == a.Expected
+	if !expected && a.Expected != 0 && a.Expected < version {
+		if expected, err = tx.hidesAfter(ctx, last, a.Expected); err != nil {
+			return 0, err
+		}
+	}
+	if !expected {
 		return 0, tx.wrongVersion(ctx, op, last, version, a.Expected)
 	}
 	items := make([]api.WriteItem, len(a.Events))
@@ -49,6 +55,20 @@ func (tx *Tx) Append(ctx context.Context, name string, a *api.StreamAppend) (ver
 		return 0, err
 	}
 	return version, nil
+}
+
+// hidesAfter reports whether an access policy hides all events of a stream after a version. Their reader cannot know
+// of them, so they are no conflict. Only a scan without bodies gets the ID of a hidden last event.
+func (tx *Tx) hidesAfter(ctx context.Context, last api.ScanRequest, version uint64) (bool, error) {
+	last.NoBody = false
+	for d, err := range tx.Scan(ctx, last, 1) {
+		if err != nil {
+			return false, err
+		}
+		_, visible, _ := api.ParseEventID(d.ID)
+		return visible <= version, nil
+	}
+	return false, nil
 }
 
 // CheckStreamName returns an error if no stream can have a name.

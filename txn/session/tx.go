@@ -240,3 +240,15 @@ func (tx *Tx) maxBytes() int {
 	}
 	return MaxBytes
 }
+
+// HasRead reports whether the transaction has read a collection whose name passes a test.
+func (tx *Tx) HasRead(test func(name string) bool) bool {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	for c := range tx.collections.values() {
+		if c.hasReads() && test(c.name) {
+			return true
+		}
+	}
+	return false
+}

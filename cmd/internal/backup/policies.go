@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -78,13 +79,30 @@ func (r *restoring) apply(ctx context.Context, p *part, changes []definition.Cha
 			i := slices.IndexFunc(p.Indexes, func(stored Index) bool { return stored.Name == x.Index.Spec.Name })
 			err = r.to.CreateIndex(ctx, p.Name, p.Indexes[i].Client())
 		case api.AlterSetPolicy:
-			err = r.to.SetPolicy(ctx, p.Name, api.Policy{Kind: x.Policy.Kind, Body: x.Policy.Body})
+			err = r.setPolicy(ctx, p.Name, api.Policy{Kind: x.Policy.Kind, Body: x.Policy.Body})
 		case definition.SetAudit:
 			err = restoreAudit(ctx, r.to, p, r.Say)
 		}
 		if err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// setPolicy keeps an access policy that the name has already, because that of the backup may be weaker.
+func (r *restoring) setPolicy(ctx context.Context, name string, p api.Policy) error {
+	if p.Kind != api.PolicyAccess {
+		return r.to.SetPolicy(ctx, name, p)
+	}
+	have, err := r.to.Policies(ctx, name)
+	switch own := api.FindPolicy(have, p.Kind); {
+	case err != nil:
+		return err
+	case own == nil:
+		return r.to.SetPolicy(ctx, name, p)
+	case !bytes.Equal(own.Body, p.Body):
+		r.Say("%s: keeps its access policy, which differs from that of the backup (to get that one, first run idb policy remove %[1]s)", name)
 	}
 	return nil
 }

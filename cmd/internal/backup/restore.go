@@ -239,6 +239,9 @@ func (r *restoring) collection(ctx context.Context, p *part) error {
 	for _, omitted := range p.plan.Omitted {
 		r.Say("%s: %s", p.Name, omitted)
 	}
+	if d.Policy(api.PolicyKeyVault) != nil {
+		r.Say("%s: the key vault is empty, because backups have no keys (run idb vault import before the application starts)", p.Name)
+	}
 	if err := r.apply(ctx, p, p.plan.First); err != nil {
 		return err
 	}

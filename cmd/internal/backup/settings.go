@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/impossibledb/idb/client"
@@ -106,7 +107,10 @@ func orDefault(v reflect.Value) any {
 
 // restoreAudit turns auditing of a collection on, after its documents are written.
 func restoreAudit(ctx context.Context, to Target, p *part, say func(string, ...any)) error {
-	err := to.SetAudit(ctx, p.Name, p.Audited)
+	all, err := to.Collections(ctx)
+	if i := slices.IndexFunc(all, func(c client.CollectionInfo) bool { return c.Name == p.Name && !c.Dropping }); i >= 0 {
+		err = to.SetAudit(ctx, p.Name, p.Audited|all[i].Audited) // the name may have had more
+	}
 	if denied(err) {
 		say("not restored: auditing of %s, which this user has no permission to turn on (idb audit on %s)", p.Name, p.Name)
 		return nil

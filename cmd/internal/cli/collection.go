@@ -153,6 +153,9 @@ func (a *app) collectionCreate(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+		if opts.Capped() { // the name may have kept a policy
+			a.warnOfPolicy(ctx, db, info.Name)
+		}
 		view := newCollectionView(info)
 		view.Collation = display.JSON(collation)
 		return a.line(view)
@@ -201,6 +204,9 @@ func (a *app) collectionAlter(c *cli.Context) error {
 		info, err := db.AlterCollection(ctx, c.Args().First(), changes)
 		if err != nil {
 			return err
+		}
+		if info.Options.Capped() {
+			a.warnOfPolicy(ctx, db, info.Name)
 		}
 		return a.line(newCollectionView(info))
 	})

@@ -28,9 +28,9 @@ func (a *app) doctorCommand() *cli.Command {
 		Usage: "find configuration and security problems, and suggest fixes",
 		Description: `Inspects a running cluster for problems reported by its nodes, unauthenticated or
 unencrypted ports, files readable by other users, certificates that expire soon,
-unused or excessive permissions, indexes that have no effect or should be rebuilt,
-missing backups, and plugins that a registry has yanked. Each finding includes the
-command that fixes it. Nothing is changed.
+unused or excessive permissions, access policies with gaps, indexes that have no effect
+or should be rebuilt, missing backups, and plugins that a registry has yanked. Each
+finding includes the command that fixes it. Nothing is changed.
 
 It also warns of unused users and API keys, old encryption keys, unencrypted nodes and
 backups, and personal data or secrets in unencrypted fields. For the latter it reads a
@@ -86,6 +86,7 @@ var (
 	ruleTLS           = rule{"tls", levelError, "A port is unencrypted, or its certificate expires soon"}
 	ruleIndexes       = rule{"indexes", levelWarning, "An index has no effect or should be rebuilt"}
 	rulePermissions   = rule{"permissions", levelError, "Users or permissions are missing, unused or too broad"}
+	rulePolicies      = rule{"access-policy", levelWarning, "An access policy protects less than it seems to"}
 	ruleStaleUser     = rule{"stale-user", levelWarning, "A user has not logged in for a long time"}
 	ruleStaleKey      = rule{"stale-key", levelWarning, "A key is unused, expired or old, or never expires"}
 	rulePlainNode     = rule{"unencrypted-node", levelWarning, "A node stores unencrypted files"}
@@ -196,6 +197,7 @@ func (a *app) examine(ctx context.Context, db *client.DB, k *checkup) error {
 		k.checkLogins(ctx, db, access)
 	}
 	k.checkEncryption(ctx, db, &topology.Copies.Schedule)
+	k.checkPolicies(ctx, db, topology.Collections)
 	k.checkLinks(ctx, db, topology.Collections)
 	k.checkDocuments(ctx, db, topology.Collections)
 	k.checkPlugins(ctx, a.catalog(db))

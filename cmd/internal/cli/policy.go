@@ -25,12 +25,13 @@ Examples:
 			{
 				Name: "set", ArgsUsage: "COLLECTION [POLICY]",
 				Usage: "set or replace the access policy of a collection",
-				Description: `Sets the policy. It has a rule for each role, with the filters read and write and the lists
-of fields hidden, masked and readOnly. Users without a rule are denied, unless they may manage
-the collection. An invalid policy is rejected, and the old one stays.
+				Description: `Sets the policy. It has a rule for each role, with the filters read, write, insert, update
+and delete, and the lists of fields hidden, masked and readOnly. Users without a rule are
+denied, unless they may manage the collection. An invalid policy is rejected, and the old one
+stays. The command warns of gaps, such as users whom the policy does not bind.
 
 Examples:
-  idb policy set tasks '{"roles":{"*":{"read":{"owner":"$$user.id"},"hidden":["notes"]}}}'`,
+  idb policy set tasks '{"version":2,"roles":{"*":{"read":{"owner":"$$user.id"},"hidden":["notes"]}}}'`,
 				Flags: clientFlags(
 					&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`: read the policy from a file; - is standard input"},
 					&cli.Uint64Flag{Name: "if-version", Usage: "`N`: only if the policy is at this version; 0: only if there is none"},
@@ -51,6 +52,7 @@ Examples:
 				Name: "remove", ArgsUsage: "COLLECTION",
 				Usage: "remove the access policy of a collection",
 				Description: `Removes the policy. Permissions alone then decide, so users see all documents and fields.
+A name keeps its policy when its collection is dropped or renamed; this removes that one too.
 
 Examples:
   idb policy remove tasks`,
@@ -78,6 +80,7 @@ func (a *app) policySet(c *cli.Context) error {
 		if known, err := db.Access(ctx); err == nil && len(known.Users) == 0 {
 			a.say("it has no effect until the cluster has users (idb user create)")
 		}
+		a.warnOfPolicy(ctx, db, c.Args().First())
 		return nil
 	})
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -86,4 +87,32 @@ func FuzzAccessCases(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestPolicyWarnings(t *testing.T) {
+	t.Parallel()
+	r := newRestoreRig(t)
+	password := filepath.Join(t.TempDir(), "password")
+	r.must(os.WriteFile(password, []byte("p"), 0o600))
+	r.run("user create admin --role admin --password-file %s", password)
+	r.env = append(r.env, "IDB_USER=admin", "IDB_PASSWORD_FILE="+password)
+	r.run("role grant member read,write --on tasks")
+	r.run("role grant app read,write,manage --on tasks")
+	r.run("user create server --role app --password-file %s", password)
+	r.run(`put tasks a {"owner":"ada","notes":"x"}`)
+
+	weak := []string{"with an array in owner", "role memebr, which does not exist", "does not bind 1 user (server)", "conceals Notes, which no document"}
+	r.says(r.run(`policy set tasks {"roles":{"memebr":{"read":{"owner":"$$user.id"},"hidden":["Notes"]}}}`), weak...)
+	r.says(r.exits(exit.Fault, "doctor"), weak...)
+	const rule = `"roles":{"member":{"read":{"owner":"$$user.id"},"hidden":["notes"]}}`
+	if out := r.run(`policy set tasks {"version":2,"exempt":[],%s}`, rule); strings.Contains(out, "warning") {
+		t.Errorf("a sound policy: %s", out)
+	}
+	r.says(r.exits(exit.Fault, "access why server read tasks/a"), "has no rule")
+
+	const lookups = `"lookups":{"l":{"from":"members","where":{"user":"$$user.id"},"select":"list"}}`
+	r.run(`put members a {"user":"ada","list":1}`)
+	r.says(r.run(`policy set tasks {"version":2,"exempt":[],%s,%s}`, lookups, rule), "without an index", "which has no policy")
+	r.run("collection create log --capped-documents 10")
+	r.says(r.run(`policy set log {"version":2,%s}`, rule), "does not limit the cap")
 }

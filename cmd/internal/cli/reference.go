@@ -37,6 +37,7 @@ Examples:
   idb reference add invoices customer customers --on-delete cascade`,
 				Flags: clientFlags(
 					&cli.StringFlag{Name: "on-delete", Usage: "`ACTION` when the target is deleted: restrict, cascade or set-null", Value: string(client.Restrict)},
+					&cli.BoolFlag{Name: "ignore-policy", Usage: "let the action change documents that the access policy protects from the deleting user"},
 					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the check of the existing documents"},
 				),
 				Action: a.onStream(a.referenceAdd),
@@ -80,6 +81,7 @@ Examples:
 
 func (a *app) referenceAdd(ctx context.Context, c *cli.Context, db *client.DB) error {
 	r := client.Reference{Field: c.Args().Get(1), To: c.Args().Get(2), OnDelete: reference.Action(c.String("on-delete"))}
+	r.IgnorePolicy = c.Bool("ignore-policy")
 	from := db.Collection(c.Args().First())
 	if err := from.AddReference(ctx, r); err != nil || c.Bool("no-wait") {
 		return err
@@ -107,7 +109,12 @@ func (a *app) referenceList(ctx context.Context, c *cli.Context, db *client.DB) 
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		for _, r := range all[name] {
 			if only == "" || only == name || only == r.To {
-				lines, t.rows = append(lines, line{name, r}), append(t.rows, []string{name, r.Field, r.To, string(r.OnDelete), string(r.State)})
+				action := string(r.OnDelete)
+				if r.IgnorePolicy {
+					action += " (ignores the policy)"
+				}
+				lines = append(lines, line{name, r})
+				t.rows = append(t.rows, []string{name, r.Field, r.To, action, string(r.State)})
 			}
 		}
 	}

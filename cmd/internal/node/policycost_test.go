@@ -20,6 +20,7 @@ var policyQueries = flag.Int("policy.queries", 2000, "queries in each round of B
 
 // BenchmarkPolicyCost compares the servers' CPU time for queries under the policy {"owner": "$$user.id"}, with an
 // index on owner, and for the same queries with that condition written by hand, by a user whom no policy restricts.
+// It does the same for a membership rule. By hand, that is a query of the memberships, and a query with their values.
 //
 // Three nodes run in another process, whose CPU time is measured. The rounds alternate, and the
 // median ratio counts.
@@ -46,16 +47,29 @@ func BenchmarkPolicyCost(b *testing.B) {
 	for i := range owners * each {
 		bulk.Put(tasks, fmt.Sprint("t", i), client.D{"owner": fmt.Sprint("u", i%owners), "rank": i / owners, "done": i/owners%2 == 0, "text": strings.Repeat("x", 200)})
 	}
+	for i := range owners * 2 {
+		bulk.Put(open.Collection("members"), fmt.Sprint("m", i), client.D{"user": fmt.Sprint("m", i/2), "list": fmt.Sprint("u", i%owners)})
+	}
 	must(bulk.Do(ctx))
+	byUser, err := open.Collection("members").CreateIndex(ctx, client.Index{Fields: []string{"user"}})
+	must(nil, err)
+	must(nil, open.Collection("members").AwaitIndex(ctx, byUser.Name))
 	index, err := tasks.CreateIndex(ctx, client.Index{Fields: []string{"owner", "rank"}})
 	must(nil, err)
 	must(nil, tasks.AwaitIndex(ctx, index.Name))
 	must(nil, open.CreateUser(ctx, "admin", "p", "admin"))
 	admin := dial(client.WithUser("admin", "p"))
 	must(nil, admin.Grant(ctx, "member", client.Grant{Rights: api.RightRead, On: "tasks"}))
-	must(admin.Collection("tasks").SetAccessPolicy(ctx, json.RawMessage(`{"roles": {"member": {"read": {"owner": "$$user.id"}}}}`)))
+	must(nil, admin.Grant(ctx, "sharer", client.Grant{Rights: api.RightRead, On: "tasks"}))
+	must(admin.Collection("tasks").SetAccessPolicy(ctx, json.RawMessage(`{"version": 2,
+		"lookups": {"lists": {"from": "members", "where": {"user": "$$user.id"}, "select": "list"}},
+		"roles": {"member": {"read": {"owner": "$$user.id"}}, "sharer": {"read": {"owner": {"$in": "$$lookup.lists"}}}}}`)))
+	must(nil, admin.CreateUser(ctx, "m3", "p", "sharer"))
 	must(nil, admin.CreateUser(ctx, "u7", "p", "member"))
-	member := dial(client.WithUser("u7", "p"))
+	member, sharer := dial(client.WithUser("u7", "p")), dial(client.WithUser("m3", "p"))
+	page := []client.ReadOption{client.Sort("rank"), client.Limit(20)}
+	memberships := client.Raw(routertest.Value(b, `{"user": "m3"}`))
+	const lists = `"owner": {"$in": ["u6", "u7"]}`
 
 	cpu := func() float64 {
 		s, err := admin.NodeStatus(ctx)
@@ -65,13 +79,17 @@ func BenchmarkPolicyCost(b *testing.B) {
 	for _, q := range []struct {
 		name, filter, byHand string
 		options              []client.ReadOption
-		count                bool
+		count, shared        bool
 		want                 int
 	}{
-		{"one document", `{"rank": 5}`, `{"owner": "u7", "rank": 5}`, nil, false, 1},
-		{"a sorted page", `{}`, `{"owner": "u7"}`, []client.ReadOption{client.Sort("rank"), client.Limit(20)}, false, 20},
-		{"a second condition", `{"done": true}`, `{"owner": "u7", "done": true}`, nil, false, each / 2},
-		{"a count", `{}`, `{"owner": "u7"}`, nil, true, each},
+		{"one document", `{"rank": 5}`, `{"owner": "u7", "rank": 5}`, nil, false, false, 1},
+		{"a sorted page", `{}`, `{"owner": "u7"}`, page, false, false, 20},
+		{"a second condition", `{"done": true}`, `{"owner": "u7", "done": true}`, nil, false, false, each / 2},
+		{"a count", `{}`, `{"owner": "u7"}`, nil, true, false, each},
+		{"membership, two documents", `{"rank": 5}`, `{"rank": 5, ` + lists + `}`, nil, false, true, 2},
+		{"membership, a sorted page", `{}`, `{` + lists + `}`, page, false, true, 20},
+		{"membership, a second condition", `{"done": true}`, `{"done": true, ` + lists + `}`, nil, false, true, each},
+		{"membership, a count", `{}`, `{` + lists + `}`, nil, true, true, 2 * each},
 	} {
 		cost := func(db *client.DB, text string) float64 {
 			var g errgroup.Group
@@ -79,6 +97,11 @@ func BenchmarkPolicyCost(b *testing.B) {
 			g.SetLimit(workers)
 			for range *policyQueries {
 				g.Go(func() error {
+					if q.shared && db == admin {
+						if n, err := countResults(ctx, db.Collection("members"), memberships, false, nil); n != 2 {
+							return fmt.Errorf("%d memberships: %w", n, err)
+						}
+					}
 					n, err := countResults(ctx, c, filter, q.count, q.options)
 					if err == nil && n != q.want {
 						err = fmt.Errorf("%s: %s finds %d documents, want %d", q.name, text, n, q.want)
@@ -89,16 +112,20 @@ func BenchmarkPolicyCost(b *testing.B) {
 			must(nil, g.Wait())
 			return (cpu() - before) / float64(*policyQueries)
 		}
+		restricted, limit := member, 1.15
+		if q.shared {
+			restricted, limit = sharer, 1.3
+		}
 		var ratios, byHand []float64
 		for range rounds {
 			hand := cost(admin, q.byHand)
-			ratios, byHand = append(ratios, cost(member, q.filter)/hand), append(byHand, hand)
+			ratios, byHand = append(ratios, cost(restricted, q.filter)/hand), append(byHand, hand)
 		}
 		slices.Sort(ratios)
 		slices.Sort(byHand)
 		b.Logf("%s: %.0f µs of server CPU by hand; under the policy %.2f times that (%.2f to %.2f)", q.name, byHand[rounds/2], ratios[rounds/2], ratios[0], ratios[rounds-1])
-		if ratios[rounds/2] > 1.15 {
-			b.Errorf("%s: want at most 1.15 times", q.name)
+		if ratios[rounds/2] > limit {
+			b.Errorf("%s: want at most %v times", q.name, limit)
 		}
 	}
 }

@@ -207,8 +207,9 @@ func (m *Importer) addReferences(ctx context.Context, p definition.Change, jobs 
 		return 1
 	}
 	for _, r := range all {
-		have, err := coll.References(ctx)
-		switch old := reference.Find(have, r.Field); {
+		policies, err := coll.Policies(ctx)
+		r.IgnorePolicy = !slices.Contains(reference.Checked(policies), r.Field) // the exported ones were set before
+		switch old := reference.Find(reference.Of(policies), r.Field); {
 		case err != nil || r.State == reference.Failed:
 		case old != nil && (old.To != r.To || old.OnDelete != r.OnDelete):
 			err = errors.New("the field has a different one")

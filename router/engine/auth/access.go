@@ -40,7 +40,7 @@ const Registries = "system.registries"
 func NewAuthorizer(r *router.Router, logins *Logins) *Authorizer {
 	a := &Authorizer{Router: r, logins: logins}
 	a.events.send, a.events.now = a.sendEvents, func() uint64 { return uint64(r.Opts.Clock.Now()) }
-	a.events.settled = r.Opts.Settled
+	a.events.settled, a.events.direct = r.Opts.Settled, make(chan struct{}, 1)
 	if logins != nil {
 		logins.record = a.RecordEvent
 		logins.refresh = func(ctx context.Context) {

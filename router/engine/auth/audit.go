@@ -367,7 +367,7 @@ func (r *Authorizer) SetAudit(ctx context.Context, req *api.SetAuditRequest) (*a
 // too, and is recorded instead. Only the dashboard relies on the internal client's record.
 func (r *Authorizer) RecordDenial(caller *Principal, kind api.Kind, req api.Message, rejection *api.Error, detail string) {
 	rec := audit.Record{Kind: audit.Refusal, By: r.Actor(caller), Action: kind.String(), Code: rejection.Code, Detail: detail}
-	if caller != nil && caller.isNode() && (rec.By.Protocol() != "http" || kind == api.KindHold) {
+	if caller != nil && caller.isNode() && (rec.By.Protocol() != "http" || kind == api.KindHold) || r.RecordedAsWrite(rejection.Message) {
 		return
 	}
 	if q, ok := req.(*api.AggregateRequest); ok {
@@ -388,9 +388,20 @@ func (r *Authorizer) RecordRejectedWrite(caller *Principal, collection, id, acti
 	if !ok || c.Audit.Audited&api.AuditWrites == 0 {
 		return
 	}
-	if by := r.Actor(caller); by != "" {
-		r.RecordEvent(audit.Record{Kind: audit.Write, By: by, Action: action, Collection: collection, ID: audit.Clean(id, api.MaxIDBytes), Code: rejection.Code})
+	if router.CheckID(collection, id) != nil {
+		id = audit.Clean(id, api.MaxIDBytes)
 	}
+	if by := r.Actor(caller); by != "" {
+		r.RecordEvent(audit.Record{Kind: audit.Write, By: by, Action: action, Collection: collection, ID: id, Code: rejection.Code})
+	}
+}
+
+// RecordedAsWrite reports whether RecordRejectedWrite has recorded a denial, by its message. Only that of a document
+// begins with a collection and an ID.
+func (r *Authorizer) RecordedAsWrite(denial string) bool {
+	name, _, _ := strings.Cut(denial, "/")
+	c, ok := r.Opts.Placement.View().Collection(name)
+	return ok && c.Audit.Audited&api.AuditWrites != 0
 }
 
 // recordBypass records writes that skip the schema of a collection, whether or not it is audited.

@@ -22,6 +22,7 @@ type events struct {
 	// settled is closed when the clock is synchronized; nil means that it always is. An earlier batch would be
 	// dated 1970 and dropped as a duplicate.
 	settled <-chan struct{}
+	direct  chan struct{} // full during RecordNow, whose batches must arrive in order
 
 	mu      sync.Mutex
 	seen    map[audit.Record]*eventCount // guarded by mu; keyed by the record without time and document ID
@@ -144,4 +145,17 @@ func (r *Authorizer) RecordEvent(rec audit.Record) {
 func (r *Authorizer) sendEvents(ctx context.Context, records []audit.Record) error {
 	_, err := r.Opts.Placement.Propose(ctx, placement.Command{Record: &placement.Record{Node: r.Opts.Self, Batch: records[len(records)-1].Time, Records: records}})
 	return err
+}
+
+// RecordNow appends an audit record, and returns when it is durable. A call that fails may have appended it.
+func (r *Authorizer) RecordNow(ctx context.Context, rec audit.Record) error {
+	select {
+	case r.events.direct <- struct{}{}:
+		defer func() { <-r.events.direct }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	rec.Time = r.events.now()
+	source := r.Opts.Self + " direct" // its batches are numbered apart from the queued ones
+	return router.Propose(ctx, r.Opts.Placement, placement.Command{Record: &placement.Record{Node: source, Batch: rec.Time, Records: []audit.Record{rec}}})
 }

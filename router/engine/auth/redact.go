@@ -14,6 +14,9 @@ import (
 // hiddenDocument stands in errors for the ID of a document that the user may not read.
 const hiddenDocument = "a document that the user may not read"
 
+// failedIndex stands for the reason of a failed build, which names documents and their values.
+const failedIndex = "a document violates the index; the details need the read permission on the whole collection"
+
 // readableByID returns the ID prefixes of the documents that the scope may read whole, whatever they contain.
 func (s Scope) readableByID(collection string) []string {
 	if _, rules := s.policyRules(collection); rules.LimitsReads() {
@@ -51,7 +54,19 @@ func (r *Authorizer) RedactReply(caller *Principal, req, reply api.Message) {
 		}
 	case *api.IndexInfo:
 		if m.Failed != "" && restricted() {
-			m.Failed = "a document violates the index; the details need the read permission on the whole collection"
+			m.Failed = failedIndex
+		}
+	case *api.DescribeReply:
+		for i := range m.Descriptors {
+			r.RedactReply(caller, req, &m.Descriptors[i])
+		}
+	case *api.Descriptor:
+		name = m.Collection.Name
+		for i := range m.Indexes {
+			if m.Indexes[i].Failed != "" && restricted() {
+				m.Indexes = slices.Clone(m.Indexes)
+				m.Indexes[i].Failed = failedIndex
+			}
 		}
 	case *api.FindPage:
 		if restricted() {
@@ -131,9 +146,10 @@ func RedactValidation(s Scope, collection, id string, e *api.Error) *api.Error {
 	return redacted
 }
 
-// redactRejection removes the reason of an index or a migration, which may quote any field.
+// redactRejection removes the reason of an index or a migration, which may quote any field. A plugin has seen only
+// what the user knows.
 func redactRejection(s Scope, collection, subject string, e *api.Error) *api.Error {
-	if !s.Rules(collection).ConcealsFields() {
+	if !s.Rules(collection).ConcealsFields() || strings.HasPrefix(e.Message, subject+": plugin ") {
 		return e
 	}
 	return api.Refuse(e.Code, "%s: a rule of the collection rejects the write (the access policy withholds the details)", subject)

@@ -124,8 +124,14 @@ func (s Scope) CheckUpdate(collection string, update doc.Raw) *api.Error {
 }
 
 // retainedRules returns the rules of a policy that restricts the scope in a dropped collection which a request
-// undrops or purges, or nil. Under a new name, another role could exempt the user.
+// undrops or purges, or nil. Under a new name, another role could exempt the user. A policy that a name has kept
+// restricts all changes in the same way.
 func (s Scope) retainedRules(q *api.AlterRequest) *access.Rules {
+	if kept := s.view.Protection(q.Name); kept != nil && kept.ID == 0 && manages(q) {
+		if rules := access.Bind(s.view, q.Name, kept, s.Subject()); rules != nil && rules.Policy {
+			return rules
+		}
+	}
 	if q.Action != api.AlterUndrop && q.Action != api.AlterPurge {
 		return nil
 	}

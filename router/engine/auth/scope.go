@@ -99,15 +99,23 @@ func (s Scope) Readable(collection string) []string {
 // Covers returns an error unless s may read every document of a collection that before could read. An
 // empty name stands for all collections.
 func (s Scope) Covers(before Scope, collection string) *api.Error {
+	if e := s.Permits(before, collection); e != nil {
+		return e
+	}
+	if name, rules := s.policyRules(collection); rules.LimitsReads() && !rules.ReadsAlike(before.Rules(name)) {
+		return api.Refuse(api.CodeNotAllowed, "permission denied: the rules of user %s in %s changed while the query was open (run it again)", s.user.Name, name)
+	}
+	return nil
+}
+
+// Permits is Covers without access policies.
+func (s Scope) Permits(before Scope, collection string) *api.Error {
 	if !s.all && s.user == nil {
 		return errNotLoggedIn
 	}
 	now := s.Readable(collection)
 	if slices.ContainsFunc(before.Readable(collection), func(p string) bool { return !beginsWithOne(p, now) }) {
 		return api.Refuse(api.CodeNotAllowed, "permission denied: user %s lost read permissions on %s while the query was open (run it again)", s.user.Name, cmp.Or(collection, "the cluster"))
-	}
-	if name, rules := s.policyRules(collection); rules.LimitsReads() && !rules.ReadsAlike(before.Rules(name)) {
-		return api.Refuse(api.CodeNotAllowed, "permission denied: the rules of user %s in %s changed while the query was open (run it again)", s.user.Name, name)
 	}
 	return nil
 }
@@ -118,7 +126,7 @@ func (s Scope) ReadDigest(collection string) string {
 	if len(s.Readable(collection)) == 0 {
 		return ""
 	}
-	sum := sha256.Sum256(s.Rules(collection).EncodeReads())
+	sum := sha256.Sum256([]byte(s.Rules(collection).ReadIdentity()))
 	return hex.EncodeToString(sum[:16])
 }
 

@@ -1,11 +1,14 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/access"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 type subjectKey struct{}
@@ -18,6 +21,18 @@ func WithSubject(ctx context.Context, s *access.Subject) context.Context {
 func subjectOf(ctx context.Context) *access.Subject {
 	s, _ := ctx.Value(subjectKey{}).(*access.Subject)
 	return s
+}
+
+// rulesOf returns the user's rules in one collection of a request. Its reads have used the lookups at some time after
+// the read timestamp, so the commit validates them from then on. After an error the lookups are empty.
+func (t *Transaction) rulesOf(ctx context.Context, v *placement.View, coll *placement.Collection, c *api.TxnCollection) (*access.Rules, *api.Error) {
+	rules := access.ForWrites(v, coll, subjectOf(ctx))
+	var at hlc.Timestamp
+	if len(c.Reads)+len(c.Ranges) > 0 {
+		at = hlc.Timestamp(t.req.ReadAt)
+	}
+	complete, e := t.completeRules(ctx, v, rules, at, len(c.Writes) > 0)
+	return cmp.Or(complete, rules), e
 }
 
 // withHiddenReads returns a collection's part of a request as the shard groups can validate it. A hidden

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/fsm/update"
@@ -47,6 +48,7 @@ type references struct {
 
 	required  map[docKey]link                                  // the targets in the read set
 	consulted map[placement.CollectionID]*placement.Collection // the collections whose references were used
+	rules     map[placement.CollectionID]*access.Rules         // of the user, for the actions that observe them
 }
 
 // noAction is the action of a reference that the commit's deletes ignore.
@@ -82,6 +84,8 @@ type links struct {
 	dangling *link  // a value whose target the transaction deletes
 	cascaded *link  // the value for which the document is deleted
 	changed  bool   // an action has changed or deleted the document
+	checked  bool   // the reference of such an action observes the access policy
+	denied   bool   // and that does not allow the change
 	invalid  string // describes a value that is not an ID
 }
 
@@ -167,6 +171,7 @@ func (r *references) act(d *evaluatedDoc, old, next doc.Raw) doc.Raw {
 			continue
 		}
 		d.changed = true
+		d.checked = d.checked || slices.Contains(checkedFields(d.coll), ref.Field)
 		if action == reference.Cascade {
 			d.cascaded = r.findDeleted(d, ref, next)
 			return nil
@@ -174,6 +179,22 @@ func (r *references) act(d *evaluatedDoc, old, next doc.Raw) doc.Raw {
 		next = cleared
 	}
 	return next
+}
+
+// checkedFields returns the fields of those references whose actions observe the access policy.
+func checkedFields(c *placement.Collection) []string {
+	if c.Policy(api.PolicyAccess) == nil {
+		return nil
+	}
+	return reference.Checked(c.Policies)
+}
+
+// bindRules finds the user's rules in a collection that actions are about to change, if they observe them.
+func (r *references) bindRules(ctx context.Context, c *placement.Collection) (e *api.Error) {
+	if _, known := r.rules[c.ID]; !known && len(checkedFields(c)) > 0 {
+		r.rules[c.ID], e = r.t.completeRules(ctx, r.view, access.ForWrites(r.view, c, subjectOf(ctx)), 0, true)
+	}
+	return e
 }
 
 func targetsOf(ref *reference.Reference, body doc.Raw) map[string]bool {
@@ -237,7 +258,7 @@ func (t *Transaction) enforceReferences(ctx context.Context, v *placement.View, 
 		t: t, view: v, size: size, docs: docs, byKey: map[docKey]*evaluatedDoc{}, written: map[docKey]bool{}, deleted: map[docKey]docKey{},
 		searched: map[string]bool{}, required: map[docKey]link{}, consulted: map[placement.CollectionID]*placement.Collection{},
 	}
-	r.origin = hook.WriterOf(ctx).Origin
+	r.origin, r.rules = hook.WriterOf(ctx).Origin, map[placement.CollectionID]*access.Rules{}
 	t.refs = r
 	for _, d := range docs {
 		r.byKey[d.key] = d
@@ -290,6 +311,9 @@ func (r *references) applyActions(ctx context.Context, deleted []docKey) error {
 // check returns why a document's final version is not allowed.
 func (r *references) check(d *evaluatedDoc) error {
 	switch l := d.dangling; {
+	case d.denied:
+		return &Violation{Subject: d.cause.subject(), Code: api.CodeNotAllowed, Detail: fmt.Sprintf(
+			"permission denied: the access policy of %s does not allow changing a document that references it (see idb access why)", d.coll.Name)}
 	case l != nil:
 		cause, state := r.deleted[l.to], ""
 		if l.State == reference.Checking {
@@ -353,6 +377,9 @@ func (r *references) evaluate(ctx context.Context, from placement.Referrer, caus
 		d.set, d.cause, d.rejection, docs = set, cause, nil, append(docs, d)
 	}
 	r.prefetch(ctx, docs)
+	if e := r.bindRules(ctx, coll); e != nil {
+		return e
+	}
 	if e := r.t.evaluateEach(ctx, docs, r.size); e != nil {
 		return e
 	}
@@ -430,7 +457,7 @@ func (r *references) outdated(ctx context.Context) error {
 
 func (r *references) changedIn(v *placement.View) error {
 	for _, was := range r.consulted {
-		if c, ok := v.Numbered(was.Name, was.ID); !ok || !slices.Equal(c.References(), was.References()) {
+		if c, ok := v.Numbered(was.Name, was.ID); !ok || !slices.Equal(c.References(), was.References()) || r.rules[c.ID] != nil && c.Version != was.Version {
 			return api.Refuse(api.CodeStaleEpoch, "the references of %s have changed", was.Name)
 		}
 	}

@@ -107,25 +107,32 @@ func (r *references) prefetch(ctx context.Context, docs []*evaluatedDoc) {
 
 // dependOn notes what the result of a query depends on, beside the documents whose versions the commit validates.
 func (r *references) dependOn(coll *placement.Collection, page *api.FindPage) {
+	evaluated := func(id string) bool { return r.byKey[docKey{coll.Name, id}] != nil }
+	r.searches = append(r.searches, dependence(r.view, coll, page, evaluated)...)
+	if len(r.searches) > maxSearches || !page.Narrow {
+		r.widenSearches()
+	}
+}
+
+// dependence returns the ranges that the result of a query with Narrow depends on, without some documents.
+func dependence(v *placement.View, coll *placement.Collection, page *api.FindPage, omit func(id string) bool) (all []search) {
 	at := hlc.Timestamp(page.Time)
 	if !page.Narrow { // it has scanned, or was too large to name what it has read
-		for p := range r.view.Owners {
-			r.searches = append(r.searches, search{placement.PartitionID(p), txn.Range{Collection: coll.ID, At: at}})
+		for p := range v.Owners {
+			all = append(all, search{placement.PartitionID(p), txn.Range{Collection: coll.ID, At: at}})
 		}
 	}
 	for _, s := range page.Searches {
-		r.searches = append(r.searches, search{placement.PartitionID(s.Partition), txn.Range{
+		all = append(all, search{placement.PartitionID(s.Partition), txn.Range{
 			Collection: coll.ID, Index: placement.IndexID(s.Index), Traits: s.Traits, From: string(s.From), To: string(s.To), At: at,
 		}})
 	}
 	for _, id := range page.IDs {
-		if r.byKey[docKey{coll.Name, id}] == nil {
-			r.searches = append(r.searches, search{router.PartitionOf(r.view, coll, id), txn.Range{Collection: coll.ID, From: id, To: id, At: at}})
+		if !omit(id) {
+			all = append(all, search{router.PartitionOf(v, coll, id), txn.Range{Collection: coll.ID, From: id, To: id, At: at}})
 		}
 	}
-	if len(r.searches) > maxSearches || !page.Narrow {
-		r.widenSearches()
-	}
+	return all
 }
 
 // widenSearches replaces the ranges of one index, or of IDs, in one partition with a range that covers them.

@@ -45,6 +45,9 @@ func (t *Transaction) renamed(v *placement.View) *api.Error {
 		if !bound || v.Replaced(c.Name, since) {
 			return api.Refuse(api.CodeTxnConflict, "%s: the collection was renamed, replaced or dropped during the transaction (run the transaction again)", c.Name)
 		}
+		if since < coll.ErasedAt && !mutant.On(mutant.ErasureUnfenced) { // nor can it tell what an erasure has removed
+			return api.Refuse(api.CodeTxnConflict, "%s: documents were erased during the transaction (run the transaction again)", c.Name)
+		}
 	}
 	return nil
 }

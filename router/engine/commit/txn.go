@@ -19,7 +19,6 @@ import (
 	"github.com/impossibledb/idb/client/trace"
 	"github.com/impossibledb/idb/client/workers"
 	"github.com/impossibledb/idb/fsm"
-	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -229,6 +228,7 @@ type Transaction struct {
 
 	related []*placement.Collection // where its writes concern references
 	refs    *references             // nil: they were not needed
+	lookups []*Lookups              // of access policies
 	// exclusive: its parts depend on stored data, so another attempt under its ID may derive others. See
 	// txn.Spec.Exclusive.
 	exclusive   bool
@@ -271,7 +271,7 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 	case len(t.Parts) == 0:
 		a.At, e = t.readTimestamp(ctx)
 	case t.rejection != nil:
-		a, e = t.unlessCommitted(ctx, t.rejection)
+		a, e = t.unlessCommitted(ctx, cmp.Or(t.CheckLookups(ctx), t.rejection))
 	case t.writes == 0:
 		e = t.Verify(ctx)
 	default:
@@ -389,7 +389,12 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 		if e != nil {
 			return e
 		}
-		rules := access.ForWrites(v, coll, subjectOf(ctx))
+		rules, e := t.rulesOf(ctx, v, coll, c)
+		if e != nil && e.Code == api.CodeTxnConflict { // an earlier attempt may have committed
+			t.rejection = e
+		} else if e != nil {
+			return e
+		}
 		if c, e = t.withHiddenReads(ctx, c, rules); e != nil {
 			return e
 		}
@@ -578,6 +583,9 @@ func (t *Transaction) conflict(c *txn.Conflict) *api.Error {
 	}
 	if unique.IsEntries(c.Collection) {
 		return t.entryConflict(c)
+	}
+	if name := t.lookedUp(c.Collection); name != "" && (c.Code == api.CodeTxnConflict || t.names[c.Collection] == "") {
+		return lookupConflict(name)
 	}
 	if t.r.OnConflict != nil && c.ID != "" && !c.Range && (c.Code == api.CodeTxnConflict || c.Code == api.CodeVersionConflict) {
 		t.r.OnConflict(c.Collection, c.ID)

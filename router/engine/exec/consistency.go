@@ -49,9 +49,18 @@ func chooseConsistency(q *api.FindRequest) consistency {
 
 // Find serves KindFind. It sends all pages but the last, which it returns.
 func (r *Executor) Find(ctx context.Context, caller *auth.Principal, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
-	start := time.Now()
-	if mode := chooseConsistency(req); mode != snapshot {
-		if page, err := r.findOptimistic(ctx, caller, req, mode, start); err == nil { // too short to be listed as running
+	start, lookups := time.Now(), &lookupReads{r: r, at: req.AtTime}
+	if len(req.Cursor) > 0 {
+		lookups.at = 0
+	}
+	for mode := chooseConsistency(req); mode != snapshot; {
+		page, err := r.findOptimistic(ctx, caller, lookups, req, mode, start) // too short to be listed as running
+		if err != nil {
+			break
+		}
+		if again, e := lookups.validate(ctx); e != nil {
+			return nil, e
+		} else if !again {
 			return r.sendFound(req, page, send)
 		}
 	}
@@ -65,8 +74,13 @@ func (r *Executor) Find(ctx context.Context, caller *auth.Principal, req *api.Fi
 	defer run.End()
 	charged, shrink := r.chargePage(gatherBytes + int64(min(cmp.Or(req.MaxBytes, findBytes), findBytes)))
 	defer r.Memory.Pages.Release(charged)
-	page, e := r.findAtSnapshot(ctx, caller, run, req, start, shrink)
-	if e == nil {
+	var page *api.FindPage
+	var e, failed *api.Error
+	for again := true; again; { // an error may quote a document too
+		page, e = r.findAtSnapshot(ctx, caller, lookups, run, req, start, shrink)
+		again, failed = lookups.validate(ctx)
+	}
+	if e = cmp.Or(failed, e); e == nil {
 		page, e = r.sendFound(req, page, send)
 	}
 	if e != nil && run.Ended() {

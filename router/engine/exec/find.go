@@ -60,10 +60,12 @@ type progress struct {
 }
 
 // findAtSnapshot executes a find at one timestamp, and starts over if the catalog was out of date.
-func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, run *running.Query, req *api.FindRequest, start time.Time, shrink int) (*api.FindPage, *api.Error) {
+func (r *Executor) findAtSnapshot(
+	ctx context.Context, caller *auth.Principal, lookups *lookupReads, run *running.Query, req *api.FindRequest, start time.Time, shrink int,
+) (*api.FindPage, *api.Error) {
 	var backoff router.Backoff
 	for refreshed := false; ; {
-		f := r.newFind(caller, req, start)
+		f := r.newFind(caller, lookups, req, start)
 		f.running, f.shrink = run, shrink
 		var page *api.FindPage
 		e := f.prepare(ctx, true)
@@ -126,9 +128,9 @@ func (f *findExecution) precedesIndex(e *api.Error) bool {
 	return lacks && f.want.AtTime == 0 && len(f.want.Cursor) == 0
 }
 
-func (r *Executor) newFind(caller *auth.Principal, req *api.FindRequest, start time.Time) *findExecution {
+func (r *Executor) newFind(caller *auth.Principal, lookups *lookupReads, req *api.FindRequest, start time.Time) *findExecution {
 	f := &findExecution{want: req}
-	f.caller = caller
+	f.caller, f.lookups = caller, lookups
 	f.r, f.start, f.req = r, start, &api.ScanRequest{Collection: req.Collection, Prefix: req.Prefix, AtTime: req.AtTime, Reader: req.Reader}
 	f.level, f.bound, f.seen = req.Level, time.Duration(min(req.MaxStale, maxStale))*time.Microsecond, hlc.Timestamp(max(req.Seen, req.NotBefore))
 	f.notBefore = req.NotBefore

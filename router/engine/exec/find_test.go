@@ -429,7 +429,7 @@ func TestIndexIsLeft(t *testing.T) {
 // firstShard is the first group's request of a find, and a snapshot for it.
 func firstShard(t *testing.T, c *FakeCluster, req *api.FindRequest) (*scan.Request, fsm.Snapshot) {
 	t.Helper()
-	f := Component[*Executor](c.Nodes["n1"].Router).newFind(nil, req, time.Now())
+	f := Component[*Executor](c.Nodes["n1"].Router).newFind(nil, nil, req, time.Now())
 	if e := f.prepare(t.Context(), true); e != nil {
 		t.Fatal(e)
 	}

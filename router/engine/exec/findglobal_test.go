@@ -196,7 +196,7 @@ func TestGlobalIndexEnds(t *testing.T) {
 	old := c.Places.View()
 	find := func() *api.FindPage {
 		req := &api.FindRequest{Collection: "items", Filter: Value(t, `{"v":1}`), NoCursor: true}
-		f := Component[*Executor](c.Nodes["n1"].Router).newFind(nil, req, time.Now())
+		f := Component[*Executor](c.Nodes["n1"].Router).newFind(nil, nil, req, time.Now())
 		f.view = old
 		f.coll, _ = old.Collection("items")
 		if e := f.parse(time.Now()); e != nil {

@@ -214,7 +214,7 @@ func (r *Executor) runSample(ctx context.Context, q *Replay, s sample, indexes [
 	}
 	req.Collection, req.AtTime = q.Collection, q.At
 	ctx = auth.WithRules(ctx, s.rules)
-	f := r.newFind(nil, req, time.Now())
+	f := r.newFind(nil, nil, req, time.Now())
 	var charged int64
 	charged, f.shrink = r.chargePage(gatherBytes + findBytes)
 	defer r.Memory.Pages.Release(charged)

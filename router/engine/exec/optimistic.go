@@ -48,14 +48,16 @@ type groupRead struct {
 
 // findOptimistic executes a small find. A validated one reads this node's replicas first, and
 // after a conflict the leaders.
-func (r *Executor) findOptimistic(ctx context.Context, caller *auth.Principal, req *api.FindRequest, mode consistency, start time.Time) (page *api.FindPage, err error) {
+func (r *Executor) findOptimistic(
+	ctx context.Context, caller *auth.Principal, lookups *lookupReads, req *api.FindRequest, mode consistency, start time.Time,
+) (page *api.FindPage, err error) {
 	var limit time.Time // a transaction waits, because at a snapshot it would depend on the whole collection
 	if mode == validated {
 		limit = start.Add(r.Opts.RoundTrip.Extend(optimisticTime, 6))
 	}
 	ctx, cancel := beforeDeadline(ctx, limit)
 	defer cancel()
-	f := r.newFind(caller, req, start)
+	f := r.newFind(caller, lookups, req, start)
 	if e := f.prepare(ctx, mode == validated); e != nil || len(f.ids) > optimisticDocs {
 		return nil, errTooLarge
 	}

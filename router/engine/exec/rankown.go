@@ -23,7 +23,7 @@ func (f *findExecution) countOwn(ctx context.Context, counter scan.Counter, stat
 			if !strings.HasPrefix(docs[i].ID, f.req.Prefix) {
 				continue
 			}
-			counts, err := counter.CountDocument(&docs[i])
+			counts, err := f.query.CountDocument(counter, &docs[i])
 			if err != nil {
 				return f.rankError(err)
 			}

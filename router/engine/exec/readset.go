@@ -22,7 +22,8 @@ type ReadSet struct {
 
 type readSetKey struct{}
 
-// With returns a context whose finds join the set. They must be strict, with NoCursor and without AtTime.
+// With returns a context whose finds join the set, or none if it is nil. They must be strict, with NoCursor and
+// without AtTime.
 func (s *ReadSet) With(ctx context.Context) context.Context {
 	return context.WithValue(ctx, readSetKey{}, s)
 }

@@ -28,6 +28,9 @@ func (s *scanExecution) bind(ctx context.Context) (e *api.Error) {
 	if s.rules, e = auth.ReadRules(ctx, s.caller, s.view, s.req.Collection, s.coll); e != nil {
 		return e
 	}
+	if s.rules, e = s.lookups.complete(ctx, s.rules); e != nil {
+		return e
+	}
 	if s.within = s.rules.Within(s.req.Prefix); s.within != nil && len(s.within) == 0 {
 		return api.Refuse(api.CodeNotAllowed, "permission denied: the user has lost the read permission on these IDs of %s", s.req.Collection)
 	}
@@ -75,7 +78,7 @@ func (s *scanExecution) findVisible() (Operator, *api.Error) {
 	if s.from.reverse {
 		want.Sort = byIDDescending
 	}
-	f := s.r.newFind(s.caller, want, s.start)
+	f := s.r.newFind(s.caller, nil, want, s.start)
 	f.view, f.coll, f.from, f.shrink, f.rules, f.query.Rules = s.view, s.coll, s.from, s.shrink, s.rules, s.rules
 	e := f.parse(s.from.time.Time())
 	if e == nil {
@@ -112,7 +115,7 @@ func (r *Executor) countVisible(ctx context.Context, caller *auth.Principal, req
 }
 
 // underRules runs a read that finds its collection by itself. It repeats the read if a newer catalog has
-// arrived meanwhile that has other rules.
+// arrived meanwhile that has other rules, or if their lookups have changed.
 func underRules[A any](ctx context.Context, r *Executor, caller *auth.Principal, name string, at uint64, read func(*access.Rules) (*A, *api.Error)) (*A, *api.Error) {
 	bind := func(v *placement.View) (*access.Rules, *api.Error) {
 		c, _ := v.Collection(name)
@@ -125,14 +128,22 @@ func underRules[A any](ctx context.Context, r *Executor, caller *auth.Principal,
 	}
 	v := r.Opts.Placement.View()
 	rules, denied := bind(v)
+	lookups := lookupReads{r: r, at: at}
 	for denied == nil {
-		reply, e := read(rules)
-		used := rules
+		used, e := lookups.complete(ctx, rules)
+		if e != nil {
+			return nil, e
+		}
+		reply, e := read(used)
+		again, failed := lookups.validate(ctx)
+		if failed != nil {
+			return nil, failed
+		}
 		if now := r.Opts.Placement.View(); now != v {
 			v = now
 			rules, denied = bind(v)
 		}
-		if denied == nil && rules.ReadsAlike(used) {
+		if denied == nil && !again && rules.ReadsAlike(used) {
 			return reply, e
 		}
 	}

@@ -43,7 +43,13 @@ const (
 // caller's rules show.
 func (r *Executor) Scan(ctx context.Context, caller *auth.Principal, req *api.ScanRequest, send router.Send) (*api.ScanPage, *api.Error) {
 	start, sent := time.Now(), false
+	lookups := &lookupReads{r: r, at: req.AtTime}
+	var held []api.Message // until the lookups are validated
 	tell := func(part api.Message) error {
+		if lookups.rules != nil {
+			held = append(held, part)
+			return nil
+		}
 		sent = true
 		return send(part)
 	}
@@ -51,7 +57,8 @@ func (r *Executor) Scan(ctx context.Context, caller *auth.Principal, req *api.Sc
 	defer r.Memory.Pages.Release(charged)
 	var p router.Backoff
 	for {
-		s := &scanExecution{r: r, req: req, caller: caller, start: start, shrink: shrink}
+		s := &scanExecution{r: r, req: req, caller: caller, lookups: lookups, start: start, shrink: shrink}
+		held = nil
 		if e := s.locate(ctx); e != nil {
 			return nil, e
 		}
@@ -59,13 +66,27 @@ func (r *Executor) Scan(ctx context.Context, caller *auth.Principal, req *api.Sc
 			return nil, e
 		}
 		page, e := s.run(ctx, tell)
+		if again, failed := lookups.validate(ctx); again {
+			continue
+		} else if failed != nil {
+			return nil, failed
+		}
 		if e == nil {
-			return page, nil
+			return s.sendHeld(held, page, send)
 		}
 		if sent || !s.mayRestart(ctx, e, &p) {
 			return nil, e
 		}
 	}
+}
+
+func (s *scanExecution) sendHeld(held []api.Message, last *api.ScanPage, send router.Send) (*api.ScanPage, *api.Error) {
+	for _, part := range held {
+		if err := send(part); err != nil {
+			return nil, s.r.ToReadError(err, router.Subject{Collection: s.req.Collection})
+		}
+	}
+	return last, nil
 }
 
 // chargePage charges the buffers of one response to the node's budget. It does not wait, because a client that
@@ -88,9 +109,10 @@ type scanExecution struct {
 	req   *api.ScanRequest
 	start time.Time
 
-	caller *auth.Principal
-	rules  *access.Rules // of the caller in coll
-	within []string      // the only prefixes of IDs that the rules show, in order; nil: all
+	caller  *auth.Principal
+	lookups *lookupReads  // nil: those of the rules stay empty
+	rules   *access.Rules // of the caller in coll
+	within  []string      // the only prefixes of IDs that the rules show, in order; nil: all
 
 	view   *placement.View
 	coll   *placement.Collection
@@ -299,6 +321,9 @@ func (s *scanExecution) run(ctx context.Context, send router.Send) (*api.ScanPag
 	s.docsLeft, s.bytesLeft = int(s.req.Limit), int(min(cmp.Or(s.req.MaxBytes, maxScanBytes), maxScanBytes))
 	if s.req.Limit == 0 {
 		s.docsLeft, s.bytesLeft = defaultScanDocs, int(min(cmp.Or(s.req.MaxBytes, defaultScanBytes), maxScanBytes))
+	}
+	if s.lookups != nil && s.lookups.rules != nil { // the response waits for their validation
+		s.bytesLeft = min(s.bytesLeft, scanMemory/2>>s.shrink)
 	}
 	if len(s.req.Cursor) > 0 || s.from.anyOrder { // other scans are mostly short
 		s.refreshResolved(ctx)

@@ -82,6 +82,9 @@ func (s *Subscription) Next(ctx context.Context, wait time.Duration) (*Change, e
 // Token resumes a subscription after the changes that Next has returned.
 func (s *Subscription) Token() []byte { return s.token }
 
+// Rewind drops the buffered changes, and continues after a token that Token has returned.
+func (s *Subscription) Rewind(token []byte) { s.token, s.pending, s.bytes = token, nil, 0 }
+
 // Buffered returns the bytes of the changes that Next returns without reading.
 func (s *Subscription) Buffered() int { return s.bytes }
 

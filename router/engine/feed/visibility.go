@@ -48,6 +48,19 @@ func (s *visibility) rules(id placement.CollectionID) *access.Rules {
 	return rules
 }
 
+// complete is rules with the values of their lookups. The changes must have been read before its first call.
+func (s *visibility) complete(ctx context.Context, id placement.CollectionID) (*access.Rules, *api.Error) {
+	rules := s.rules(id)
+	if !rules.ReadsLookups() {
+		return rules, nil
+	}
+	rules, e := s.r.reads.CompleteRules(ctx, rules)
+	if e == nil {
+		s.bound[id] = rules
+	}
+	return rules, e
+}
+
 func (s *visibility) limits(id placement.CollectionID) bool { return s.rules(id) != nil }
 
 // purged reports whether a collection's policy is no longer known. Only the node's buffer still has its changes.
@@ -68,7 +81,10 @@ func (s *visibility) selectChanges(ctx context.Context, changes []fsm.Change, wa
 				return nil, e
 			}
 		}
-		rules := s.rules(c.Collection)
+		rules, e := s.complete(ctx, c.Collection)
+		if e != nil {
+			return nil, e
+		}
 		if c.Before.Version != 0 && len(c.Before.Body) == 0 && rules != nil && rules.Policy { // the user may have seen it
 			return nil, api.Refuse(api.CodeHistoryExpired, "a version was erased, so the access policy cannot be applied to the next change")
 		}

@@ -168,7 +168,11 @@ batches:
 				break batches
 			}
 			keep, err := event.Catalog != nil, error(nil)
-			if !keep && !sees.purged(event.Collection) && reveal(sees.rules(event.Collection), &event.Change) {
+			rules, e := sees.complete(ctx, event.Collection)
+			if e != nil {
+				return b, false, e
+			}
+			if !keep && !sees.purged(event.Collection) && reveal(rules, &event.Change) {
 				w.cost.Docs++
 				if keep, err = w.apply(ctx, &event.Change); err != nil {
 					return b, false, w.r.ToReadError(err, w.subj)

@@ -33,6 +33,8 @@ type Evaluation struct {
 	ID    string
 	Old   api.Document     // its body is nil if the document does not exist
 	Items []*api.WriteItem // none: only a reference may change the document
+	// Deleted is the last version of a document that the item restores under Rules; otherwise nil.
+	Deleted *api.Document
 
 	// A commit sets the following.
 	Exists func(id string) bool // see Change
@@ -82,7 +84,11 @@ func (e *Evaluation) Run(ctx context.Context) (r Result, err error) {
 			next.Body = guard.Visible.Body
 		}
 	}
-	r.Body, r.Rejection = guard.Merge(next.Body, e.Limits.MaxBytes)
+	if e.Deleted != nil {
+		r.Body, r.Rejection = guard.Undelete(*e.Deleted, next.Body, e.Limits.MaxBytes)
+	} else {
+		r.Body, r.Rejection = guard.Merge(next.Body, e.Limits.MaxBytes)
+	}
 	if derived && r.Body != nil && r.Rejection == nil {
 		r.Body, r.Rejection, err = e.derive(ctx, derivers, guard.Stored(), r.Body)
 	}

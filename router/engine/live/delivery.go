@@ -27,11 +27,16 @@ func (s *set) deliver(ctx context.Context) ([]api.LiveUpdate, *api.Error) {
 		if e != nil {
 			return nil, e
 		}
+		moved, e := s.followLookups(ctx, at, all)
+		if e != nil {
+			return nil, e
+		}
 		// The permissions are checked last, because collect may have taken long.
 		again, e := s.recheck(ctx)
 		if e != nil {
 			return nil, e
 		}
+		again = again || moved
 		if i := slices.IndexFunc(all, func(p pending) bool { return p.err != nil && isTransient(p.err) }); i >= 0 {
 			if !backoff.Wait(ctx, s.m.Opts.RetryTimeout) {
 				return nil, all[i].err
@@ -44,7 +49,7 @@ func (s *set) deliver(ctx context.Context) ([]api.LiveUpdate, *api.Error) {
 		}
 		s.m.mu.Lock()
 		for _, p := range all {
-			if s.subscriptions[p.id] != nil {
+			if s.has(p.subscription) {
 				s.changed[p.subscription] = struct{}{}
 			}
 		}
@@ -193,7 +198,7 @@ func (s *set) releaseReads() {
 func (s *set) updates(all []pending) ([]api.LiveUpdate, *api.Error) {
 	var updates []api.LiveUpdate
 	for _, p := range all {
-		if p.err == nil && p.answered && p.digest == p.snapshot.digest {
+		if p.parent != nil || p.err == nil && p.answered && p.digest == p.snapshot.digest {
 			continue
 		}
 		if p.err == nil {

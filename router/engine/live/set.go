@@ -3,9 +3,11 @@ package live
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -39,6 +41,9 @@ type subscription struct {
 	ev      *evaluation      // of the narrowed query; written under Manager.mu
 	charged int64
 	done    func() // of Access.Admit; nil: it was not admitted
+
+	lookups lookups       // of its rules
+	parent  *subscription // for which it watches a lookup; nil: it is a client's
 
 	digest   uint64        // of the result that the client has; 0: none
 	baseline *baseline     // of that result; nil: there is none, or no memory for it
@@ -166,11 +171,21 @@ func (s *set) bind(ctx context.Context, sub *subscription, now *hlc.Timestamp) *
 	if e != nil {
 		return e
 	}
-	key := string(append(api.Append(nil, &narrowed), rules.EncodeReads()...))
+	if !rules.ReadsLookups() {
+		s.unwatchLookups(sub)
+		return s.attach(ctx, sub, &narrowed, rules, now)
+	}
+	return s.attachWithLookups(ctx, sub, &narrowed, rules, now)
+}
+
+// attach is bind for a query that has been checked.
+func (s *set) attach(ctx context.Context, sub *subscription, narrowed *api.FindRequest, rules *access.Rules, now *hlc.Timestamp) *api.Error {
+	m := s.m
+	key := string(append(api.Append(nil, narrowed), rules.EncodeReads()...))
 	if sub.ev != nil && sub.ev.key == key {
 		return nil
 	}
-	q, e := parse(&narrowed, rules)
+	q, e := parse(narrowed, rules)
 	if e == nil && *now == 0 {
 		*now, e = m.feeds.Now(ctx)
 	}
@@ -183,7 +198,10 @@ func (s *set) bind(ctx context.Context, sub *subscription, now *hlc.Timestamp) *
 		return errNoMemory(narrowed.Collection)
 	}
 	m.Memory.Live.Release(sub.charged)
-	sub.charged, s.subscriptions[sub.id] = charge, sub
+	sub.charged = charge
+	if sub.parent == nil {
+		s.subscriptions[sub.id] = sub
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if sub.ev != nil {
@@ -211,6 +229,19 @@ func (s *set) remove(sub *subscription) {
 	if sub.done != nil {
 		sub.done()
 	}
+	s.unwatchLookups(sub)
+	s.detach(sub)
+}
+
+// has reports whether a subscription has not ended.
+func (s *set) has(sub *subscription) bool {
+	if sub.parent != nil {
+		return slices.Contains(sub.parent.lookups.watchers, sub)
+	}
+	return s.subscriptions[sub.id] == sub
+}
+
+func (s *set) detach(sub *subscription) {
 	s.m.Memory.Live.Release(sub.charged)
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
@@ -240,12 +271,12 @@ func (s *set) recheck(ctx context.Context) (changed bool, e *api.Error) {
 	}
 	var now hlc.Timestamp
 	for _, sub := range s.subscriptions {
-		before := sub.ev
+		before, rules := sub.ev, sub.lookups.rules
 		denied := s.bind(ctx, sub, &now)
 		if e := s.fail(sub, denied); e != nil {
 			return false, e
 		}
-		changed = changed || denied != nil || sub.ev != before
+		changed = changed || denied != nil || sub.ev != before || sub.lookups.rules != rules
 	}
 	s.checked = version
 	return changed, nil

@@ -37,6 +37,9 @@ func (m *Manager) staleStart(ctx context.Context, req *api.LiveRequest) hlc.Time
 func (s *set) deliverAt(ctx context.Context, at hlc.Timestamp) (updates []api.LiveUpdate, ok bool, e *api.Error) {
 	var all []pending
 	for _, sub := range s.subscriptions {
+		if sub.lookups.rules != nil { // they are those of the present
+			return nil, false, nil
+		}
 		all = append(all, pending{subscription: sub})
 	}
 	defer s.releaseReads()

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
@@ -39,10 +41,12 @@ type evaluatedWrite struct {
 	item  *api.WriteItem
 	set   *unique.Set // nil: the collection has no unique values
 	hooks hook.Chain
+	rules *access.Rules // of the writer, with the lookups of the last attempt
 	key   fsm.ReadKey
 	paths string // changed by the last attempt: api.ChangedPaths
 	// rejection is that of a hook or a policy in the last attempt. The log has only its code and the start of its message.
 	rejection *api.Error
+	deleted   *api.Document // see hook.Evaluation
 }
 
 // hooksFor returns the hooks that see a write.
@@ -94,7 +98,7 @@ func (b *batch) proposeEvaluated(ctx context.Context, g router.Group, items []in
 // writeEvaluated retries one item until it has a final result or its deadline has passed.
 func (b *batch) writeEvaluated(ctx context.Context, g router.Group, i int, set *unique.Set) {
 	item := &b.req.Items[i]
-	w := &evaluatedWrite{b: b, g: g, i: i, item: item, set: set, hooks: b.hooksFor(item), key: fsm.ReadKey{
+	w := &evaluatedWrite{b: b, g: g, i: i, item: item, set: set, hooks: b.hooksFor(item), rules: b.rules, key: fsm.ReadKey{
 		Partition: router.PartitionOf(b.view, b.coll, item.ID), Epoch: b.view.Epoch, Collection: b.coll.ID, ID: item.ID,
 	}}
 	waiting, cancel := b.r.WithDeadline(ctx)
@@ -109,7 +113,7 @@ func (b *batch) writeEvaluated(ctx context.Context, g router.Group, i int, set *
 	for first := true; ; first = false {
 		o, again := w.attempt(ctx, first)
 		if !again {
-			b.finish(i, o)
+			b.finishUnder(w.rules, i, o)
 			w.explain()
 			return
 		}
@@ -150,6 +154,9 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 		if err != nil {
 			return fail(err)
 		}
+	}
+	if e := w.lookUp(ctx, t, first); e != nil {
+		return shardgroup.Outcome{Err: e}, e.Code == api.CodeTxnConflict
 	}
 	old, since, body, rejection, err := w.read(ctx, first && w.b.coll.Hooked && w.item.Op != api.OpRestore)
 	if err != nil {
@@ -200,7 +207,8 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 		}
 	}
 	if w.b.concernsReferences(w.item) || len(w.hooks) > 0 {
-		if err := t.EnforceReferences(hook.WithWriter(ctx, hook.Writer{Actor: w.b.actor(), Origin: w.b.origin}), w.b.view, w.b.coll, w.key.ID, old.Body, body); err != nil {
+		writing := commit.WithSubject(hook.WithWriter(ctx, hook.Writer{Actor: w.b.actor(), Origin: w.b.origin}), w.b.user)
+		if err := t.EnforceReferences(writing, w.b.view, w.b.coll, w.key.ID, old.Body, body); err != nil {
 			return w.violated(ctx, t, &still, err)
 		}
 	}
@@ -232,12 +240,30 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	case api.CodeStaleEpoch: // the descriptor has changed: the write starts again with the new one
 		return fail(&api.Error{Code: c.Code, Message: c.Detail})
 	case api.CodeDuplicateValue:
-		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Detail: w.duplicate(c, takes, w.b.rules.Redact(body))})
+		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Detail: w.duplicate(c, takes, w.rules.Redact(body))})
 	case api.CodeCollectionNotFound, api.CodeInternal:
 		return fail(w.b.r.Describe(&api.Error{Code: c.Code}, w.b.subject(w.i), c.Detail))
 	default:
 		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Version: c.Version, Detail: c.Detail})
 	}
+}
+
+// lookUp completes the rules, and makes an attempt depend on their lookups. The first attempts of a batch share them.
+func (w *evaluatedWrite) lookUp(ctx context.Context, t *commit.Transaction, first bool) (e *api.Error) {
+	b := w.b
+	if len(b.rules.Lookups()) == 0 {
+		return nil
+	}
+	l := b.lookups.Load()
+	if !first || l.Of() != b.rules {
+		if l, e = b.r.commits.ReadLookups(ctx, b.r.Opts.Placement.View(), b.rules, 0, true); e != nil {
+			return e
+		}
+		b.lookups.Store(l)
+	}
+	t.DependOn(l)
+	w.rules = l.Rules
+	return nil
 }
 
 // fitsOneCommand reports whether an attempt needs nothing of a transaction but the validation of its document.
@@ -271,7 +297,7 @@ func (w *evaluatedWrite) violated(ctx context.Context, t *commit.Transaction, st
 // transaction returns an empty transaction for one attempt.
 func (w *evaluatedWrite) transaction() *commit.Transaction {
 	t := w.b.r.commits.NewTransaction(w.key.Partition, w.b.view.Epoch, hlc.Timestamp(w.item.RequestID.Time))
-	t.Request = &fsm.Request{ID: w.item.RequestID, KeepDoc: w.item.ReturnDoc && (len(w.hooks) > 0 || w.b.rules != nil || w.item.Op != api.OpPut && w.item.Op != api.OpInsert)}
+	t.Request = &fsm.Request{ID: w.item.RequestID, KeepDoc: w.item.ReturnDoc && (len(w.hooks) > 0 || w.rules != nil || w.item.Op != api.OpPut && w.item.Op != api.OpInsert)}
 	t.By = w.b.by()
 	return t
 }
@@ -291,7 +317,7 @@ func (w *evaluatedWrite) read(ctx context.Context, optimistic bool) (old api.Doc
 		since = s.Clock()
 	}
 	item := *w.item
-	w.rejection = nil
+	w.rejection, w.deleted = nil, nil
 	old, rejection, err = w.load(s, &item)
 	s.Close()
 	if optimistic && err != nil {
@@ -303,7 +329,7 @@ func (w *evaluatedWrite) read(ctx context.Context, optimistic bool) (old api.Doc
 	if optimistic && rejection != nil && old.Body == nil {
 		return w.read(ctx, false)
 	}
-	if rejection != nil && (w.rejection != nil || w.b.rules != nil) && !w.b.r.commits.IsCurrent(ctx, w.b.coll) {
+	if rejection != nil && (w.rejection != nil || w.rules != nil) && !w.b.r.commits.IsCurrent(ctx, w.b.coll) {
 		rejection, err = nil, &api.Error{Code: api.CodeStaleEpoch}
 	}
 	return old, since, body, rejection, err
@@ -320,7 +346,7 @@ func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Docu
 	if err != nil || item.Op != api.OpRestore {
 		return old, nil, err
 	}
-	visible := w.b.rules.Guard(item.ID, old, 0).Visible
+	visible := w.rules.Guard(item.ID, old, 0).Visible
 	if rejection = fsm.CheckConditions(item, visible.Body != nil, visible.Version); rejection != nil {
 		return old, rejection, nil
 	}
@@ -331,7 +357,7 @@ func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Docu
 			rejection, err = &fsm.Refused{Code: missing.Code, Version: missing.Version, Detail: missing.Detail}, nil
 		}
 	}
-	if err == nil && w.b.rules != nil && (rejection != nil || !w.b.rules.Show(&restored)) {
+	if err == nil && w.rules != nil && (rejection != nil || !w.rules.CanRead(&restored)) {
 		// A version that is hidden, gone or unknown gets one error, which depends only on what is visible.
 		if rejection = (&fsm.Refused{Code: api.CodeVersionNotFound}); visible.Body == nil {
 			rejection.Code = api.CodeNotFound
@@ -340,17 +366,34 @@ func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Docu
 	if rejection != nil {
 		return old, rejection, nil
 	}
-	item.Op, item.Body = api.OpPut, bytes.Clone(restored.Body)
-	return old, nil, err
+	item.Op, item.Body = api.OpPut, bytes.Clone(w.rules.Redact(restored.Body))
+	if err == nil && old.Body == nil && w.rules != nil {
+		rejection, err = w.loadDeleted(s)
+	}
+	return old, rejection, err
+}
+
+// loadDeleted reads the version that a delete has removed, whose protected fields an undelete keeps.
+func (w *evaluatedWrite) loadDeleted(s fsm.Snapshot) (*fsm.Refused, error) {
+	last, err := s.Get(w.key, math.MaxUint64)
+	if future, ok := errors.AsType[*fsm.Error](err); ok && future.Version > 1 { // that of the tombstone
+		last, err = s.Get(w.key, future.Version-1)
+	}
+	if _, missing := errors.AsType[*fsm.Error](err); missing || err == nil && !w.rules.CanRead(&last) {
+		return &fsm.Refused{Code: api.CodeNotFound}, nil
+	}
+	last.ID, last.Body = w.key.ID, bytes.Clone(last.Body)
+	w.deleted = &last
+	return nil, err
 }
 
 // evaluate computes the next body, and runs the access policy and the hooks.
 func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old *api.Document) ([]byte, *fsm.Refused, error) {
 	b := w.b
 	evaluation := hook.Evaluation{
-		Writer: b.writer(item), Collection: b.coll, Rules: b.rules, Hooks: w.hooks,
+		Writer: b.writer(item), Collection: b.coll, Rules: w.rules, Hooks: w.hooks,
 		Now: b.r.Opts.Clock.Now(), Limits: b.r.Limits(b.view),
-		ID: item.ID, Old: *old, Items: []*api.WriteItem{item},
+		ID: item.ID, Old: *old, Items: []*api.WriteItem{item}, Deleted: w.deleted,
 	}
 	next, err := evaluation.Run(ctx)
 	if next.Refused != nil || err != nil {
@@ -383,6 +426,9 @@ func (w *evaluatedWrite) unchanged(at, since hlc.Timestamp) txn.Part {
 // document's version were then both true at one instant. The rejection takes over the attempt's lock, for
 // which it would wait otherwise.
 func (w *evaluatedWrite) reject(ctx context.Context, of *commit.Transaction, still *txn.Part, rejection *fsm.Refused) (shardgroup.Outcome, bool) {
+	if e := of.CheckLookups(ctx); e != nil {
+		return shardgroup.Outcome{Err: e}, e.Code == api.CodeTxnConflict
+	}
 	t := w.transaction()
 	if t.LocksFirst = of.LocksFirst; t.LocksFirst {
 		w.g.PassLocks(of.ID, t.ID)

@@ -45,9 +45,10 @@ type batch struct {
 	view    *placement.View
 	coll    *placement.Collection
 	origin  hook.Origin
-	hooks   hook.Chain      // that apply to coll
-	user    *access.Subject // nil: no access policy applies
-	rules   *access.Rules   // of user in coll; nil: none
+	hooks   hook.Chain                     // that apply to coll
+	user    *access.Subject                // nil: no access policy applies
+	rules   *access.Rules                  // of user in coll; nil: none
+	lookups atomic.Pointer[commit.Lookups] // the last result for rules; nil: none
 	results []api.WriteResult
 	unknown []bool // items that an attempt may have applied; nil: none
 	groups  map[uint32]struct{}
@@ -434,7 +435,10 @@ const returnedAtOnce = 16
 const MaxReturnedBytes = api.MaxFrameBytes - 4<<20
 
 // finish stores one item's result.
-func (b *batch) finish(i int, o shardgroup.Outcome) {
+func (b *batch) finish(i int, o shardgroup.Outcome) { b.finishUnder(b.rules, i, o) }
+
+// finishUnder is finish for rules that have the values of their lookups.
+func (b *batch) finishUnder(rules *access.Rules, i int, o shardgroup.Outcome) {
 	it := &b.req.Items[i]
 	if o.Err != nil {
 		b.results[i] = api.WriteResult{Error: b.r.ToError(o.Err, b.subject(i))}
@@ -450,9 +454,9 @@ func (b *batch) finish(i int, o shardgroup.Outcome) {
 		b.docs.Add(1)
 		b.bytes.Add(uint64(len(it.Body)))
 	}
-	if res.Doc != nil && b.rules != nil {
+	if res.Doc != nil && rules != nil {
 		written := api.Document{ID: it.ID, Version: res.Version, CreatedAt: res.CreatedAt, UpdatedAt: res.Time, Body: res.Doc}
-		if res.Doc = nil; b.rules.Show(&written) {
+		if res.Doc = nil; rules.Show(&written) {
 			res.Doc = written.Body
 		}
 	}

@@ -116,9 +116,13 @@ func (calls *groupCalls) runErase(ctx context.Context, j *engine.Job) error {
 			return err
 		}
 	}
-	detail := fmt.Sprintf("job %s: %d documents, %d versions", j.ID, j.Value("documents"), j.Value("versions"))
-	j.Engine().Auth.RecordEvent(audit.Record{Kind: audit.Admin, By: j.Entry.By, Action: "erase", Detail: detail})
-	return nil
+	return j.LongStep(ctx, x.recordCompletion, func(*engine.Batch) {})
+}
+
+// recordCompletion adds the audit record before the job ends. After a crash it may be added twice.
+func (x *erasure) recordCompletion(ctx context.Context) error {
+	detail := fmt.Sprintf("job %s: %d documents, %d versions", x.j.ID, x.j.Value("documents"), x.j.Value("versions"))
+	return x.e.Auth.RecordNow(ctx, audit.Record{Kind: audit.Admin, By: x.j.Entry.By, Action: "erase", Detail: detail})
 }
 
 // count reports what the job is going to remove, and what it cannot.
@@ -133,7 +137,7 @@ func (x *erasure) count(b *engine.Batch) {
 			b.Add("versions"+suffix, h.versions)
 		}
 		switch {
-		case !x.mentions([]byte(h.ID)):
+		case !x.containsIdentifier(h.ID):
 		case h.Policy(api.PolicyStreams) != nil && !h.Dropping():
 			b.Note(name, "the name of a stream contains the identifier")
 		case h.Newest == fsm.KeepNewest:
@@ -172,6 +176,9 @@ func (x *erasure) erase(ctx context.Context) error {
 		return err
 	}
 	if err := x.checkCatalog(ctx); err != nil {
+		return err
+	}
+	if err := x.noteInCatalog(ctx, cutoff, slices.Concat(x.hits, copies)); err != nil {
 		return err
 	}
 	if err := x.purge(ctx, copies); err != nil {

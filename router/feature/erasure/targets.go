@@ -129,9 +129,45 @@ func (x *erasure) isSelected(selectors []api.Selector, id string, body doc.Raw) 
 	return selected
 }
 
+// mentions reports whether a record or a text has an identifier, and not just a longer word that begins with it.
 func (x *erasure) mentions(b []byte) bool {
 	for text := range x.texts {
-		if bytes.Contains(b, []byte(text)) {
+		if hasWord(b, text) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasWord reports whether b has a text that no letter or digit continues. In an encoded value any byte may follow a
+// string, so its length counts too. A text of maxText bytes may be a part of a longer one.
+func hasWord(b []byte, text string) bool {
+	if len(text) >= maxText {
+		return bytes.Contains(b, []byte(text))
+	}
+	if !isWordByte(text[len(text)-1]) || bytes.Contains(b, doc.AppendString(nil, text)) {
+		return bytes.Contains(b, []byte(text))
+	}
+	for {
+		at := bytes.Index(b, []byte(text))
+		if at < 0 {
+			return false
+		}
+		if end := at + len(text); end == len(b) || !isWordByte(b[end]) {
+			return true
+		}
+		b = b[at+1:]
+	}
+}
+
+func isWordByte(c byte) bool {
+	return c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
+}
+
+// containsIdentifier reports whether any part of an ID is an identifier.
+func (x *erasure) containsIdentifier(id string) bool {
+	for text := range x.texts {
+		if strings.Contains(id, text) {
 			return true
 		}
 	}
@@ -139,7 +175,7 @@ func (x *erasure) mentions(b []byte) bool {
 }
 
 func (x *erasure) erasesID(id string) bool {
-	return x.IDs == api.EraseAllIDs || x.IDs != api.EraseNoIDs && x.mentions([]byte(id))
+	return x.IDs == api.EraseAllIDs || x.IDs != api.EraseNoIDs && x.containsIdentifier(id)
 }
 
 // affectedView is a materialized view that depends on a collection with erased documents.
@@ -221,6 +257,7 @@ func (x *erasure) findCopies(ctx context.Context, cutoff hlc.Timestamp) ([]*hit,
 			targets[c.ID] = &target{Collection: c, matches: x.isLinkCopy, replace: x.eraseLinkCopy}
 		}
 	}
+	x.addErrorTexts(now, targets)
 	if err := x.checkpointGroups(ctx); err != nil {
 		return nil, err
 	}

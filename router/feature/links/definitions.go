@@ -271,6 +271,12 @@ func (p *puller) alterations(old, next *api.Descriptor) []definition.Change {
 	} else if old != nil && old.View == nil && next.View == nil { // this cluster has dropped it
 		return nil
 	}
+	if kept := p.view().Protection(name); have == nil && kept != nil { // the new collection takes it over
+		want.Collection.Audited |= kept.Audit.Own()
+		if own := kept.Policy(api.PolicyAccess); own != nil && !bytes.Equal(own.Body, definition.PolicyBody(p.followed[name], api.PolicyAccess)) {
+			want.Policies = slices.DeleteFunc(slices.Clone(want.Policies), func(p api.Policy) bool { return p.Kind == api.PolicyAccess })
+		}
+	}
 	plan := rules.Plan(have, &want, definition.Link)
 	return plan.All()
 }

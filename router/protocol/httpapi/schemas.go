@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 
@@ -104,8 +103,9 @@ func removeSchema(ctx context.Context, c *call, in *collectionChange) (*noConten
 }
 
 type referenceTarget struct {
-	To       collectionName `json:"to" example:"authors" doc:"The collection whose IDs the field holds"`
-	OnDelete string         `json:"onDelete,omitzero" enum:"restrict,cascade,set-null"`
+	To           collectionName `json:"to" example:"authors" doc:"The collection whose IDs the field holds"`
+	OnDelete     string         `json:"onDelete,omitzero" enum:"restrict,cascade,set-null"`
+	IgnorePolicy bool           `json:"ignorePolicy,omitzero" doc:"The action may change documents that the access policy protects from the deleting user"`
 }
 
 type referenceInfo struct {
@@ -123,12 +123,12 @@ func listReferences(ctx context.Context, c *call, in *inCollection) (*referenceL
 	if err != nil {
 		return nil, err
 	}
-	all, err := reference.Decode(cmp.Or(d.Policy(api.PolicyReferences), &api.Policy{}).Body)
 	out := &referenceList{References: []referenceInfo{}}
-	for _, r := range all {
-		out.References = append(out.References, referenceInfo{r.Field, referenceTarget{collectionName(r.To), string(r.OnDelete)}, string(r.State)})
+	for _, r := range reference.Of(d.Policies) {
+		target := referenceTarget{collectionName(r.To), string(r.OnDelete), r.IgnorePolicy}
+		out.References = append(out.References, referenceInfo{r.Field, target, string(r.State)})
 	}
-	return out, err
+	return out, nil
 }
 
 type referenceChange struct {
@@ -142,7 +142,7 @@ type addReferenceRequest struct {
 }
 
 func addReference(ctx context.Context, c *call, db *client.DB, in *addReferenceRequest) (*noContent, error) {
-	r := client.Reference{Field: in.Field, To: string(in.To), OnDelete: reference.Action(in.OnDelete)}
+	r := client.Reference{Field: in.Field, To: string(in.To), OnDelete: reference.Action(in.OnDelete), IgnorePolicy: in.IgnorePolicy}
 	if err := db.Collection(string(in.Collection)).AddReference(ctx, r); err != nil {
 		return nil, err
 	}

@@ -1,8 +1,12 @@
 package mongo
 
 import (
+	"context"
+	"slices"
+
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/auth"
 )
 
@@ -76,17 +80,52 @@ func (c *call) mayDeliver(cur *cursor) error {
 	who := c.conn.who.Unexpiring()
 	now := c.s.o.Logins.Scope(&who)
 	for _, on := range cur.reads {
-		if e := now.Covers(cur.scope, on); e != nil {
+		covers := now.Covers
+		if cur.stream != nil { // it reads under the new rules; see refresh
+			covers = now.Permits
+		}
+		if e := covers(cur.scope, on); e != nil {
 			return refuse(codes[e.Code].code, "%s", e.Message)
 		}
 	}
 	return nil
 }
 
+// refresh checks what a cursor has read ahead against the present lookups of access policies. A change stream reads
+// it again instead, also after a change of the rules.
+func (c *call) refresh(ctx context.Context, cur *cursor) error {
+	if cur.tail != nil && len(cur.tail.docs) == 0 && len(cur.waiting) == 0 {
+		return nil
+	}
+	if cur.stream == nil {
+		return router.AsError(c.s.o.Engine.Reads.CheckLookups(ctx, cur.lookups))
+	}
+	outdated := slices.ContainsFunc(cur.reads, func(on string) bool { return c.scope.Covers(cur.scope, on) != nil })
+	if !outdated && (cur.waiting != nil || cur.stream.feed.Buffered() > 0) {
+		outdated = c.s.o.Engine.Reads.CheckLookups(ctx, cur.lookups) != nil
+	}
+	if outdated {
+		cur.rewindStream()
+	}
+	if cur.waiting == nil && cur.stream.feed.Buffered() == 0 {
+		cur.lookups.Clear()
+	}
+	cur.scope = c.scope
+	return nil
+}
+
+// usesLookups reports whether the user's rules in a collection that the command reads have lookups.
+func (c *call) usesLookups() bool {
+	return slices.ContainsFunc(c.reads, func(name string) bool { return c.scope.Rules(name).ReadsLookups() })
+}
+
 // auditDenial records a command or one of its statements in the audit log, if it was denied.
 func (c *call) auditDenial(err error) {
 	e, ok := err.(*Error)
 	if !ok || e == nil || e.Code != codeUnauthorized && e.Code != codeReauthenticate || !c.s.o.Logins.Needed() {
+		return
+	}
+	if c.s.o.Engine.Auth.RecordedAsWrite(e.Text) {
 		return
 	}
 	rec := audit.Record{Action: c.of, Code: api.CodeNotAllowed, Detail: e.Text}

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/router/engine/feed"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/txn"
@@ -62,11 +63,12 @@ type streamEvents struct {
 	full, before string // as the options have them
 	expanded     bool
 
-	until time.Time    // how long Next may wait
-	asked bool         // since until was set
-	drop  *feed.Change // of the collection, if the invalidate event is still to come
-	last  doc.Raw      // the token of the last document that Next gave
-	over  bool         // nothing follows
+	until  time.Time    // how long Next may wait
+	asked  bool         // since until was set
+	drop   *feed.Change // of the collection, if the invalidate event is still to come
+	last   doc.Raw      // the token of the last document that Next gave
+	over   bool         // nothing follows
+	unsent []byte       // the feed's token before the document that waits in the cursor
 }
 
 // openStream answers an aggregate that begins with $changeStream.
@@ -139,6 +141,8 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	if err != nil {
 		return err
 	}
+	lookups := new(exec.LookupLog)
+	ctx = lookups.With(ctx)
 	var failed *api.Error
 	if s.feed, failed = c.engine.Subscribe(ctx, req); failed != nil {
 		return streamError(failed)
@@ -148,6 +152,7 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 		reads = append(reads, req.Database+".") // a name that the grants on the database cover
 	}
 	cur := &cursor{ns: ns, user: c.conn.who.User, session: c.session.key, reads: reads, scope: c.scope, from: p.Over(s), run: c.run, stream: s}
+	cur.lookups = lookups
 	r.document("cursor")
 	if err := cur.streamBatch(ctx, r, "firstBatch", most, 0); err != nil {
 		cur.from.Close()
@@ -192,6 +197,7 @@ func (c *cursor) streamBatch(ctx context.Context, r *reply, name string, most in
 	token := s.token()
 	for n := 0; most < 0 || n < most; n++ {
 		if c.waiting == nil {
+			s.unsent = s.feed.Token()
 			d, err := c.from.Next(ctx)
 			if err != nil {
 				return streamError(err)
@@ -232,6 +238,18 @@ func (c *cursor) streamBatch(ctx context.Context, r *reply, name string, most in
 		return wordOf(err)
 	}
 	return nil
+}
+
+// rewindStream drops the events that the client has not got, which are then read again.
+func (c *cursor) rewindStream() {
+	switch s := c.stream; {
+	case s.over || s.drop != nil: // what remains is about the collection, and has no document
+	case c.waiting != nil:
+		c.waiting = nil
+		s.feed.Rewind(s.unsent)
+	default:
+		s.feed.Rewind(s.feed.Token())
+	}
 }
 
 // token is the place behind all events that Next has gone through.

@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/router/running"
 )
@@ -27,8 +28,9 @@ type cursor struct {
 	ns   string
 	user string // who has opened it
 	// reads are the collections that it reads; an empty name stands for all. Each batch needs the right again.
-	reads []string
-	scope auth.Scope // the user's permissions when it was opened
+	reads   []string
+	scope   auth.Scope      // the user's permissions when it was opened
+	lookups *exec.LookupLog // of its reads; nil: they have none
 
 	session string              // in which it was opened, as in records; empty: in none
 	txn     *engine.Interactive // in which it was opened; nil: in none
@@ -237,7 +239,7 @@ func (cs *cursors) restLocked(c *cursor) error {
 // countLocked notes what a cursor holds.
 func (cs *cursors) countLocked(c *cursor, lean bool) {
 	cs.bytes -= c.bytes
-	c.bytes, c.lean = c.from.Held(lean)+c.buffer+c.request, lean
+	c.bytes, c.lean = c.from.Held(lean && c.lookups == nil)+c.buffer+c.request, lean // with lookups, a page may differ when it is read again
 	cs.bytes += c.bytes
 }
 
@@ -356,11 +358,14 @@ func (cs *cursors) close() {
 func (c *call) answer(ctx context.Context, r *reply, ns string, from pipeline.Source, most int, single bool) error {
 	cur := &cursor{ns: ns, user: c.conn.who.User, reads: c.reads, scope: c.scope, session: c.session.key, txn: c.session.txn, lasts: c.flag("noCursorTimeout"), from: from, run: c.run, limit: c.limit}
 	cur.indexHints = c.indexHints
+	if c.usesLookups() {
+		cur.lookups = new(exec.LookupLog)
+	}
 	for _, f := range c.list {
 		cur.request += len(f.value)
 	}
 	if t, ok := from.(*tailable); ok {
-		cur.tail, cur.limit = t, 0
+		cur.tail, cur.limit, cur.lookups = t, 0, t.lookups
 	} else if c.of == "find" {
 		cur.left, cur.plain = c.number("limit"), cur.txn == nil && cur.limit == 0
 	}
@@ -368,7 +373,7 @@ func (c *call) answer(ctx context.Context, r *reply, ns string, from pipeline.So
 		r.pool = nil // a smaller batch would lack documents
 	}
 	r.document("cursor")
-	if err := cur.batch(ctx, r, "firstBatch", most); err != nil {
+	if err := cur.batch(cur.lookups.With(ctx), r, "firstBatch", most); err != nil {
 		from.Close()
 		return err
 	}
@@ -438,6 +443,10 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 	if err := c.mayDeliver(cur); err != nil {
 		return err
 	}
+	if err := c.refresh(ctx, cur); err != nil {
+		return err
+	}
+	ctx = cur.lookups.With(ctx)
 	if cur.tail != nil {
 		if err := cur.tail.begin(c); err != nil {
 			ended = false

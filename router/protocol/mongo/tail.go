@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
@@ -25,6 +26,8 @@ type tailable struct {
 	awaits  bool   // a getMore waits for a document
 	skip    uint64 // documents that are still to be skipped
 	left    int64  // documents that its limit leaves; negative: it has none
+
+	lookups *exec.LookupLog // of docs
 
 	docs  []api.Document
 	wait  time.Duration // of the next request
@@ -58,7 +61,7 @@ func (c *call) openTail(ctx context.Context, q *engine.Query) (pipeline.Source, 
 	}
 	t := &tailable{server: c.s, session: c.engine, req: q.FindRequest, awaits: c.flag("awaitData"), skip: q.Skip, left: cmp.Or(int64(q.Limit), -1), fresh: true}
 	t.req.Tail, t.req.Sort, t.req.Skip, t.req.Limit, t.req.MaxBytes = true, nil, 0, 0, tailBytes
-	c.reads = []string{q.Collection}
+	c.reads, t.lookups = []string{q.Collection}, new(exec.LookupLog)
 	return t, t.fetch(ctx)
 }
 
@@ -81,7 +84,8 @@ func (t *tailable) fetch(ctx context.Context) error {
 	defer cancel()
 	defer context.AfterFunc(t.server.ctx, cancel)()
 	t.req.WaitMillis, t.wait = uint32(t.wait.Milliseconds()), 0
-	page, err := t.session.FindPage(ctx, &t.req)
+	t.lookups.Clear()
+	page, err := t.session.FindPage(t.lookups.With(ctx), &t.req)
 	if err != nil {
 		return pipeline.IgnoreMissing(err, true)
 	}

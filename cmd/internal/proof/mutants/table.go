@@ -82,6 +82,9 @@ var (
 	simLinks        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestLinkSeeds$", seeds: "-linkseeds", seconds: 120}
 	simErase        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "erase"}, seconds: 60}
 	simPlugin       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "plugin"}, seconds: 120}
+	simMembers      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "members"}, seconds: 120}
+	nameProtection  = catcher{ring: "unit", pkg: "placement", run: "^TestNameKeepsItsProtection$", seconds: 10}
+	erasedScan      = catcher{ring: "unit", pkg: "router/feature", run: "^TestErasureEndsOlderTransactions$", seconds: 30}
 	simView         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "view"}, seconds: 120}
 	simSession      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "session"}, seconds: 60}
 	simReference    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "reference"}, seconds: 60}
@@ -309,6 +312,11 @@ var table = []row{
 	{mutant.JobUnguarded, "an attempt of a job writes although another one has gone on", jobOvertaken, `the totals are`, 3},
 	{mutant.VisitUnfenced, "a batch of a submitted job commits without validating its checkpoint", staleRunner, `visited 2 times`, 3},
 	{mutant.CheckpointLeftBehind, "a job's checkpoint that moves is not deleted, so an earlier runner goes on", staleRunner, `visited 2 times`, 3},
+	{mutant.NameUnprotected, "a name loses its access policy with its collection", nameProtection, `is not protected`, 1},
+	{mutant.LookupUnvalidated, "a read keeps the values of a policy's lookup that have changed during it", simMembers, `hidden item|missing item`, 20},
+	{mutant.LookupUnread, "a commit does not depend on the lookups of a policy", simMembers, `write of a former member|missing item`, 20},
+	{mutant.LookupNotFollowed, "a live query keeps the first values of a policy's lookup", simMembers, `a live result has`, 20},
+	{mutant.ErasureUnfenced, "a transaction commits although an erasure has removed what it has scanned", erasedScan, `has committed`, 1},
 	{mutant.BranchReadsLatest, "a branch copies current versions, not those of its timestamp", branchSnapshot, `trial.items has`, 3},
 
 	{mutant.AppliedAgain, "entries below the applied index run again", ruleShard, `ran again`, 1000},

@@ -18,6 +18,7 @@ var seeds = flag.Int("seeds", len(variants), "pairs of clusters; each gets reque
 const (
 	requestsPerSeed = 500
 	maxDifferences  = 5
+	catalogChangeIn = 19 // one of so many changes also replaces a collection
 )
 
 // tally counts the trials of each action, and those that found or wrote something.
@@ -78,6 +79,12 @@ func compare(t *testing.T, seed uint64, total *tally) {
 			change := d.Uint64()
 			for _, w := range worlds {
 				w.changeVisible(change)
+				if w.version2 && change%4 == 0 {
+					w.changeMemberships(change)
+				}
+				if change%catalogChangeIn == 1 {
+					w.changeCatalog(change)
+				}
 				for range w.secret.IntN(4) {
 					w.changeHidden()
 				}

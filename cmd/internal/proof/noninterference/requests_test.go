@@ -35,6 +35,7 @@ var actions = []action{
 	{"live", 3, false, (*trial).liveQuery},
 	{"write", 9, true, (*trial).writeByID},
 	{"write by filter", 4, true, func(x *trial) { x.writeWhere(api.RequestID{}) }},
+	{"undelete", 2, true, (*trial).undelete},
 	{"statement", 4, true, (*trial).statement},
 	{"client transaction", 2, true, (*trial).clientTransaction},
 	{"session transaction", 2, true, (*trial).sessionTransaction},
@@ -330,6 +331,19 @@ func (x *trial) writeByID() {
 	}
 	item.RequestID, item.ReturnDoc = x.RequestID(), item.Op != api.OpDelete && x.oneIn(2)
 	send[api.WriteReply](x, api.KindWrite, &api.WriteRequest{Collection: x.name, Number: x.number(), Items: []api.WriteItem{item}})
+}
+
+// undelete deletes a document, and restores its last version.
+func (x *trial) undelete() {
+	id := x.userID()
+	reply := send[api.GetReply](x, api.KindGet, &api.GetRequest{Collection: x.name, IDs: []string{id}})
+	if reply == nil || reply.Results[0].Error != nil {
+		return
+	}
+	for _, item := range []api.WriteItem{{Op: api.OpDelete}, {Op: api.OpRestore, RestoreVersion: reply.Results[0].Doc.Version, ReturnDoc: true}} {
+		item.ID, item.RequestID = id, x.RequestID()
+		send[api.WriteReply](x, api.KindWrite, &api.WriteRequest{Collection: x.name, Number: x.number(), Items: []api.WriteItem{item}})
+	}
 }
 
 func (x *trial) writeWhere(transaction api.RequestID) *api.SessionWriteReply {

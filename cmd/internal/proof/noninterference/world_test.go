@@ -25,12 +25,19 @@ type variant struct {
 	rows     string // the filters of the user's rule, or ""
 	fields   bool   // the rule has fieldRules
 	prefixes bool   // the user's grants are for the IDs that begin with a or c
+	version2 bool   // the policy is of that version, and has the lookup teams
+	unmasked bool   // the fields that fieldRules masks are hidden, so that searches can read their index
 }
 
 const (
 	ownRows    = `"read": {"owner": "$$user.id"}`
 	fieldRules = `"hidden": ["secret", "notes", "level", "home", "profile.ssn", "items.cost"], "masked": ["email", {"path": "card", "keepLast": 4}], "readOnly": ["owner"]`
 	user       = "corp:ada"
+
+	version2   = `"version": 2, "lookups": {"teams": {"from": "members", "where": {"user": "$$user.id"}, "select": "team"}}, `
+	sharedRows = `"read": {"$or": [{"owner": "$$user.id"}, {"team": {"$in": "$$lookup.teams"}}]}`
+	operations = `"insert": {"owner": "$$user.id", "n": {"$lt": 10}}, "delete": {"owner": "$$user.id", "k": {"$ne": 0}},
+		"update": {"$or": [{"old.owner": "$$user.id"}, {"new.team": {"$in": "$$lookup.teams"}, "new.n": {"$lt": 6}}]}`
 )
 
 var variants = []variant{
@@ -41,6 +48,9 @@ var variants = []variant{
 	{name: "fields", fields: true},
 	{name: "prefixes and policy", rows: ownRows, fields: true, prefixes: true},
 	{name: "prefixes", prefixes: true},
+	{name: "lookups and operations", rows: sharedRows + ", " + operations, fields: true, version2: true},
+	{name: "indexed search", rows: sharedRows, version2: true},
+	{name: "indexed search with hidden fields", rows: ownRows, fields: true, version2: true, unmasked: true},
 }
 
 func (v variant) policy() string {
@@ -48,13 +58,19 @@ func (v variant) policy() string {
 	if v.rows != "" {
 		parts = append(parts, v.rows)
 	}
-	if v.fields {
+	if v.unmasked {
+		parts = append(parts, strings.Replace(fieldRules, `], "masked": ["email", {"path": "card", "keepLast": 4}]`, `, "email", "card"]`, 1))
+	} else if v.fields {
 		parts = append(parts, fieldRules)
 	}
 	if parts == nil {
 		return ""
 	}
-	return `{"roles": {"member": {` + strings.Join(parts, ", ") + `}}}`
+	roles := `"roles": {"member": {` + strings.Join(parts, ", ") + `}}`
+	if v.version2 {
+		return "{" + version2 + roles + "}"
+	}
+	return "{" + roles + "}"
 }
 
 // dice makes random choices.
@@ -146,6 +162,7 @@ type world struct {
 	users   []*engine.Session // the user's session at each node
 	marks   []uint64          // timestamps of the same steps in both worlds
 	live    liveSet
+	renames int
 }
 
 func newWorld(t *testing.T, v variant, seed, side uint64) *world {
@@ -200,49 +217,69 @@ func (w *world) createUser() {
 const schema = `{"jsonSchema": {"required": ["title"], "properties": {
 	"n": {"maximum": 40}, "profile": {"required": ["age"]}, "items": {"maxItems": 3, "items": {"required": ["qty"]}}, "email": {"maxLength": 12}}}}`
 
+func (w *world) alter(req api.AlterRequest) {
+	w.t.Helper()
+	_, e := w.admin.Alter(w.t.Context(), &req)
+	w.must(e)
+}
+
+func (w *world) setPolicy(name, kind, body string) {
+	w.t.Helper()
+	w.alter(api.AlterRequest{Name: name, Action: api.AlterSetPolicy, Policy: api.PolicyChange{Kind: kind, Body: Value(w.t, body)}})
+}
+
+func (w *world) indexOfKind(name, kind, options string, fields ...string) api.IndexSpec {
+	spec := By(fields...)
+	spec.Name, spec.Kind, spec.Options = name, kind, Value(w.t, options)
+	return spec
+}
+
+// createSearchable creates a collection without a policy.
+func (w *world) createSearchable(name string) {
+	w.alter(api.AlterRequest{Name: name, Action: api.AlterCreate})
+	w.CreateIndex(w.t, name, w.indexOfKind("vector", api.VectorIndex, `{"fields": [{"type": "vector", "path": "v", "numDimensions": 3, "similarity": "cosine"},
+		{"type": "filter", "path": "k"}, {"type": "filter", "path": "`+map[bool]string{false: "secret", true: "n"}[w.unmasked]+`"}]}`))
+	w.CreateIndex(w.t, name, w.indexOfKind("default", api.SearchIndex, `{"mappings": {"dynamic": true}}`))
+	w.CreateIndex(w.t, name, w.indexOfKind("loc", index.Sphere, "", "loc"))
+}
+
+// createOther creates a collection with the indexes of the collection other.
+func (w *world) createOther(name string) {
+	w.createSearchable(name)
+	w.CreateIndex(w.t, name, w.indexOfKind("text", api.TextIndex, "", "title"))
+
+	// In both worlds a hidden document holds one unique value, but not the same document.
+	unique := By("code")
+	unique.Sparse = true
+	w.CreateUnique(w.t, name, unique)
+	if w.hidesRows() {
+		holder := strings.Replace(document(w.secret, w.secret, false), "{", `{"code": "taken", `, 1)
+		w.write(name, w.put(fmt.Sprint(hiddenPrefix, "holder", w.secret.IntN(1000)), holder))
+	}
+}
+
 func (w *world) createCollections() {
 	t := w.t
-	alter := func(req api.AlterRequest) {
-		_, e := w.admin.Alter(t.Context(), &req)
-		w.must(e)
+	w.createSearchable("main")
+	w.createOther("other")
+	w.write("members", w.put("red", membership(user, "red")))
+	w.CreateIndex(t, "members", By("user"))
+	if policy := w.policy(); policy != "" {
+		w.setPolicy("main", api.PolicyAccess, policy)
+		w.setPolicy("other", api.PolicyAccess, policy)
 	}
-	kind := func(name, kind, options string, fields ...string) api.IndexSpec {
-		spec := By(fields...)
-		spec.Name, spec.Kind, spec.Options = name, kind, Value(t, options)
-		return spec
-	}
-	for _, name := range []string{"main", "other"} {
-		alter(api.AlterRequest{Name: name, Action: api.AlterCreate})
-		if policy := w.policy(); policy != "" {
-			alter(api.AlterRequest{Name: name, Action: api.AlterSetPolicy, Policy: api.PolicyChange{Kind: api.PolicyAccess, Body: Value(t, policy)}})
-		}
-		w.CreateIndex(t, name, kind("vector", api.VectorIndex, `{"fields": [{"type": "vector", "path": "v", "numDimensions": 3, "similarity": "cosine"},
-			{"type": "filter", "path": "k"}, {"type": "filter", "path": "secret"}]}`))
-		w.CreateIndex(t, name, kind("default", api.SearchIndex, `{"mappings": {"dynamic": true}}`))
-	}
-	alter(api.AlterRequest{Name: "main", Action: api.AlterSetPolicy, Policy: api.PolicyChange{Kind: api.PolicySchema, Body: Value(t, schema)}})
-	alter(api.AlterRequest{Name: "view", Action: api.AlterCreateView, View: api.View{On: "main", Pipeline: Value(t, `[{"$set": {"copy": "$secret"}}]`)}})
+	w.setPolicy("main", api.PolicySchema, schema)
+	w.alter(api.AlterRequest{Name: "view", Action: api.AlterCreateView, View: api.View{On: "main", Pipeline: Value(t, `[{"$set": {"copy": "$secret"}}]`)}})
 
 	sparse, partial, covering := By("secret"), By("k"), By("n", "secret")
 	sparse.Sparse, partial.Partial, covering.Include = true, Value(t, `{"secret": {"$gt": 1}}`), []string{"email", "profile"}
 	for _, spec := range []api.IndexSpec{
 		sparse, partial, covering, By("owner", "n"), By("email"), By("card"), By("tags"), By("items.cost"), By("profile"),
-		kind("text", api.TextIndex, "", "title", "notes"), kind("loc", index.Sphere, "", "loc"), kind("home", index.Sphere, "", "home"),
+		w.indexOfKind("text", api.TextIndex, "", "title", "notes"), w.indexOfKind("home", index.Sphere, "", "home"),
 	} {
 		w.CreateIndex(t, "main", spec)
 	}
 	w.CreateByValue(t, "main", Global(By("team")))
-	w.CreateIndex(t, "other", kind("text", api.TextIndex, "", "title"))
-	w.CreateIndex(t, "other", kind("loc", index.Sphere, "", "loc"))
-
-	// In both worlds a hidden document holds one unique value, but not the same document.
-	unique := By("code")
-	unique.Sparse = true
-	w.CreateUnique(t, "other", unique)
-	if w.hidesRows() {
-		holder := strings.Replace(document(w.secret, w.secret, false), "{", `{"code": "taken", `, 1)
-		w.write("other", w.put(fmt.Sprint(hiddenPrefix, "holder", w.secret.IntN(1000)), holder))
-	}
 }
 
 // hints are the indexes of the collection main.
@@ -371,44 +408,4 @@ func (d dice) concealedUpdate(body doc.Raw) string {
 		}
 	}
 	return d.pick(updates...)
-}
-
-// stored returns all documents of a collection, as the administrator sees them.
-func (w *world) stored(collection string) map[string]*api.Document {
-	all := map[string]*api.Document{}
-	for d, err := range w.admin.Documents(w.t.Context(), api.FindRequest{Collection: collection}) {
-		if err != nil {
-			w.t.Fatal(err)
-		}
-		all[d.ID] = d
-	}
-	return all
-}
-
-// damage describes the hidden data that a user's write has changed, or returns "".
-func (w *world) damage(before, after map[string]*api.Document) string {
-	for id, old := range before {
-		now := after[id]
-		switch {
-		case strings.HasPrefix(id, hiddenPrefix) || w.isHidden(old):
-			if now == nil || now.Version != old.Version {
-				return "the hidden document " + id
-			}
-		case w.fields && now != nil && now.Version != old.Version:
-			if was, is := hiddenValues(old.Body), hiddenValues(now.Body); was != is {
-				return fmt.Sprintf("the hidden fields of %s from %s to %s", id, was, is)
-			}
-		}
-	}
-	return ""
-}
-
-func hiddenValues(body doc.Raw) string {
-	values := []doc.Raw{field(body, "secret"), field(body, "notes"), field(body, "level"), field(body, "home"), field(body, "profile", "ssn")}
-	for it := field(body, "items").Iter(); it.Next(); {
-		if cost := field(it.Value(), "cost"); cost != nil {
-			values = append(values, cost)
-		}
-	}
-	return fmt.Sprintf("%x", values)
 }

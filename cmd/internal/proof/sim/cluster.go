@@ -77,6 +77,8 @@ func (o ClusterOptions) withDefaults() ClusterOptions {
 // Cluster is machines, a network between them, and clients. It belongs to one
 // synctest bubble.
 type Cluster struct {
+	login []client.Option // of Dial; set before the load begins
+
 	o      ClusterOptions
 	Net    *Network
 	Nodes  []*Node
@@ -198,7 +200,19 @@ func (c *Cluster) Addrs() []string {
 func (c *Cluster) Dial(ctx context.Context, name string, opts ...client.Option) (*client.DB, error) {
 	port := c.Net.Join(name)
 	return client.Dial(ctx, "idb://"+strings.Join(c.Addrs(), ","),
-		append([]client.Option{client.WithDialer(port.Dial), client.WithName(name)}, opts...)...)
+		slices.Concat([]client.Option{client.WithDialer(port.Dial), client.WithName(name)}, c.login, opts)...)
+}
+
+// createAdmin creates the first user, as whom Dial then logs in.
+func (c *Cluster) createAdmin(ctx context.Context) error {
+	const user, password = "admin", "the password of the simulator"
+	db, err := c.Dial(ctx, "admin")
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	c.login = []client.Option{client.WithUser(user, password)}
+	return db.CreateUser(ctx, user, password, "admin")
 }
 
 // dialer is a machine's as MongoDB's driver takes it.

@@ -80,8 +80,20 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 	if err := c.Form(forming); err != nil {
 		return nil, err
 	}
+	if slices.Contains(p.Load, workload.MembersName) {
+		if err := c.createAdmin(forming); err != nil {
+			return nil, err
+		}
+	}
 	var err error
 	var dbs []*client.DB
+	login := func(ctx context.Context, user, password string) (*client.DB, error) {
+		db, err := c.Dial(ctx, clientMachine, client.WithUser(user, password))
+		if err == nil {
+			dbs = append(dbs, db)
+		}
+		return db, err
+	}
 	defer func() {
 		for _, db := range dbs {
 			db.Close()
@@ -103,7 +115,7 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 	}
 	ws, err := workload.New(workload.Options{
 		EraseIDs: true, SharedClock: !p.has("jump clock", "drift clock"),
-		Mongo: driver, Backups: newVault(rand.New(rand.NewPCG(seed, 8))).open(nil),
+		Mongo: driver, Login: login, Backups: newVault(rand.New(rand.NewPCG(seed, 8))).open(nil),
 		Start: time.Now(), Documents: 4, PerDocument: 100, Timeout: 10 * time.Second, Tolerate: p.tolerated(),
 		// No plan lasts as long. Would it be for ever, no clock could end it early.
 		Retention: 2 * maxPlanTime,

@@ -89,6 +89,8 @@ type Options struct {
 	Mongo *mongo.Client
 	// Links are the clusters of the workload LinkedName.
 	Links *Links
+	// Login connects as a user, for the workload MembersName. The cluster must have users.
+	Login func(ctx context.Context, user, password string) (*client.DB, error)
 }
 
 func (o Options) withDefaults() Options {
@@ -191,6 +193,9 @@ func About(name string) string {
 	if name == LinkedName {
 		return "increments, writes, deletes and transactions in several linked clusters"
 	}
+	if name == MembersName {
+		return "reads, live queries and writes of a user whose memberships change"
+	}
 	for _, m := range makers {
 		if m.name == name {
 			return m.about
@@ -217,6 +222,10 @@ func New(o Options, names ...string) ([]Workload, error) {
 	for _, name := range names {
 		if name == LinkedName && o.Links != nil {
 			all = append(all, newLinked(o))
+			continue
+		}
+		if name == MembersName && o.Login != nil {
+			all = append(all, newMembers(o))
 			continue
 		}
 		i := 0
