@@ -180,6 +180,9 @@ func (c *SetView) apply(s *State) *Result {
 	case v.On == "":
 	case missing == nil:
 		return refuse(api.CodeCollectionExists, "a collection %s exists (choose another name for the view)", v.Name)
+	case old == nil && s.Protection(v.Name) != nil:
+		return refuse(api.CodeCollectionExists, "the name %s has kept an access policy or auditing, which a view cannot have "+
+			"(choose another name, or first run idb policy remove and idb audit off)", v.Name)
 	case old != nil && !c.Replace && (old.On != v.On || !bytes.Equal(old.Pipeline, v.Pipeline) || !bytes.Equal(old.Collation, v.Collation)):
 		return refuse(api.CodeCollectionExists, "a view %s with a different definition exists (drop or replace it)", v.Name)
 	case old == nil && len(s.Views) >= MaxCollections:

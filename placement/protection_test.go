@@ -86,6 +86,7 @@ func TestProtectionIsRemovedExplicitly(t *testing.T) {
 	c.rejects("", c.rename(true, NewName{From: "b", To: "a"}), "another access policy")
 	c.confirmed(c.drop("a"))
 	c.rejects("", c.rename(false, NewName{From: "b", To: "a"}), "another access policy")
+	c.rejects("", c.view("a", "b", 1), "has kept an access policy")
 	c.confirmed(c.accessPolicy("a", nil))
 	c.confirmed(Command{SetAudit: &SetAudit{Request: c.id(), Collection: "a"}})
 	c.confirmed(c.collection("a"))

@@ -172,3 +172,15 @@ func (r *Router) CurrentView(ctx context.Context, name string) (*placement.View,
 	}
 	return v, nil
 }
+
+// CheckByCatalog runs a check of a name on this node's catalog. It repeats one that fails on the current catalog.
+func (r *Router) CheckByCatalog(ctx context.Context, name string, check func(*placement.View) *api.Error) *api.Error {
+	if check(r.Opts.Placement.View()) == nil {
+		return nil
+	}
+	v, e := r.CurrentView(ctx, name)
+	if e != nil {
+		return e
+	}
+	return check(v)
+}

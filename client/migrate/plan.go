@@ -96,7 +96,7 @@ func (m *Migrator) check(ctx context.Context, actions []action) error {
 	plan, err := m.plan(ctx, actions, PlanOptions{Samples: 1, Progress: m.Checking, skipSchemas: true})
 	for i := 0; err == nil && i < len(plan); i++ {
 		if actions[i].undo { // an unused index or view is no reason to delay it
-			plan[i].Dependents = slices.DeleteFunc(plan[i].Dependents, func(d api.Dependent) bool { return d.What != api.DependentPolicy })
+			plan[i].Dependents = slices.DeleteFunc(plan[i].Dependents, func(d api.Dependent) bool { return !strings.HasPrefix(d.What, api.DependentPolicy) })
 		}
 		err = plan[i].Problem()
 	}

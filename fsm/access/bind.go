@@ -27,6 +27,9 @@ func Bind(v *placement.View, name string, c *placement.Collection, s *Subject) *
 	if current := v.Protection(name); current != nil && c != nil && current.ID != c.ID {
 		applying[1] = policyFor(v, current, s)
 	}
+	if applying[1] == nil && readsOnlyRecords(g, s) {
+		applying[1] = recordsPolicy()
+	}
 	if applying == [2]*Policy{} && r.ReadPrefixes == nil && r.WritePrefixes == nil {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
+	"github.com/impossibledb/idb/placement"
 )
 
 // A lookup is a query of another collection, such as "the lists of which the user is a member". A filter uses its
@@ -34,7 +35,8 @@ type lookup struct {
 	from   string // a collection of the policy's database
 	where  doc.Raw
 	field  string
-	tested []string // the fields that where names
+	tested []string // see Lookup.Tested
+	reads  []string // all fields that it names
 }
 
 // Lookup is the query of a lookup for one user.
@@ -43,13 +45,22 @@ type Lookup struct {
 	Collection string
 	Filter     doc.Raw
 	Field      string
-	Tested     []string // the fields that Filter names
+	Tested     []string // the fields that Filter compares with a variable, or else all that it names
 	ForReads   bool     // a read filter uses it
 }
 
 // Request returns the query for the values.
 func (l *Lookup) Request() api.FindRequest {
 	return api.FindRequest{Collection: l.Collection, Filter: l.Filter, Want: api.WantDistinct, Field: l.Field, Collation: collation.Simple}
+}
+
+// CheckSource rejects a collection without an access policy. A rename, a branch or a restore can put the rules beside
+// such a collection, which their users could then fill themselves. v must be as new as the view of the query.
+func (l *Lookup) CheckSource(v *placement.View) *api.Error {
+	if c, exists := v.Collection(l.Collection); !exists || c.Policy(api.PolicyAccess) != nil {
+		return nil
+	}
+	return denied("looks up %s, which needs an access policy of its own", l.Collection)
 }
 
 // Values returns the usable values of the response to Request, in order. It omits null, which would match a
@@ -105,7 +116,11 @@ func (p *Policy) parseLookup(raw doc.Raw) (*lookup, error) {
 	if err = cmp.Or(check.err, err); err != nil {
 		return nil, fmt.Errorf("where: %w", err)
 	}
-	l.tested, _ = f.Reads()
+	l.reads, _ = f.Reads()
+	if l.tested = check.compared; l.tested == nil {
+		l.tested = l.reads
+	}
+	l.reads = append(slices.Clip(l.reads), l.field)
 	return l, nil
 }
 
@@ -121,6 +136,16 @@ func (p *Policy) Lookups(collection string) (all []Lookup) {
 		all = append(all, p.lookups[name].of(name, collection))
 	}
 	return all
+}
+
+// LookedUp returns the fields of another collection that the policy of a collection reads.
+func (p *Policy) LookedUp(collection, other string) (fields []string) {
+	for _, l := range p.Lookups(collection) {
+		if l.Collection == other {
+			fields = append(fields, p.lookups[l.Name].reads...)
+		}
+	}
+	return fields
 }
 
 // lookupTable collects the lookups that a user's rules use, and supplies their values.

@@ -90,8 +90,12 @@ func (r *Rules) Operation(name string) (filters []*query.Filter) {
 	return filters
 }
 
-// AllowsAction reports whether the user could make a change that a reference makes. A nil body is a delete.
-// Restrictions of fields do not count, because the reference chooses the field and its value.
+// Protects reports whether a field, one of its parents or a field in it is hidden, masked or read-only.
+func (r *Rules) Protects(field string) bool {
+	return r != nil && slices.ContainsFunc(slices.Concat(r.Hidden, r.Masked, r.ReadOnly), overlapping(field))
+}
+
+// AllowsAction reports whether the filters allow a change that a reference makes. A nil body is a delete.
 func (r *Rules) AllowsAction(stored api.Document, next doc.Raw, now uint64) bool {
 	g := r.Guard(stored.ID, stored, now)
 	if g.Visible.Body == nil || !r.CanWrite(&stored) {

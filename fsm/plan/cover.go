@@ -20,6 +20,7 @@ type Cover struct {
 	stored bool      // the entries store all that the query reads
 	named  bool      // it reads documents' IDs
 	showID bool      // its result may contain them
+	testID bool      // its filter may read them
 	fields []covered // in order of their names
 	shown  []int     // the index's fields whose values are shown
 	untold float64   // how many of all entries do not tell them, about
@@ -80,7 +81,8 @@ func (q *Question) cover(x *Index) *Cover {
 	if len(shown) > 1 && q.Group == nil || len(shown) > 0 && x.Traits&index.Alike != 0 && !mutant.On(mutant.PlanCoverWrites) {
 		return nil
 	}
-	c := &Cover{index: x, named: true, showID: showID}
+	tested, known := q.Filter.Reads()
+	c := &Cover{index: x, named: true, showID: showID, testID: !known || slices.ContainsFunc(tested, isID)}
 	all := append(looked, shown...)
 	slices.Sort(all)
 	all = slices.Compact(all)
@@ -111,9 +113,9 @@ func isID(path string) bool {
 func (c *Cover) Named() bool { return c.named }
 
 // Deciding is the length of the prefix of an entry's key from which Body makes the document. It is 0 if
-// the document comes from what the entry stores, or if the result may have its ID.
+// the document comes from what the entry stores, or if the filter or the result may have its ID.
 func (c *Cover) Deciding(key []byte) int {
-	if c.stored || c.showID {
+	if c.stored || c.showID || c.testID {
 		return 0
 	}
 	last := -1

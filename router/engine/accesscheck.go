@@ -13,7 +13,6 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/engine/auth"
 )
 
 // checkAccess serves api.AccessCheck with the functions that decide real requests. It runs no hook, so it does
@@ -36,11 +35,11 @@ func (s *Session) checkAccess(ctx context.Context, req *api.AccessRequest) (*api
 		return nil, e
 	}
 	scope := s.e.Auth.ScopeOf(who)
-	rules, lookups, e := s.completeRules(ctx, v, scope.Rules(q.Collection), who == s.caller)
+	rules, description, e := s.completeRules(ctx, v, scope.RulesOfName(q.Collection), who == s.caller)
 	if e != nil {
 		return nil, e
 	}
-	decision := &api.AccessDecision{Rules: append(describeRules(rules), lookups...)}
+	decision := &api.AccessDecision{Rules: description}
 	if subject := scope.Subject(); subject != nil {
 		decision.Roles = subject.Roles
 	}
@@ -60,16 +59,19 @@ func (s *Session) checkAccess(ctx context.Context, req *api.AccessRequest) (*api
 	return &api.AccessReply{Decision: decision}, nil
 }
 
-// completeRules reads the lookups of some rules, and describes each in a line. The values of another user's need the
-// read permission.
+// completeRules reads the lookups of some rules, and describes the result. Without the read permission on their
+// collections, a user can ask only about the own rules, and gets the names of the lookups in place of their values.
 func (s *Session) completeRules(ctx context.Context, v *placement.View, rules *access.Rules, own bool) (_ *access.Rules, lines []string, e *api.Error) {
 	if len(rules.Lookups()) == 0 {
-		return rules, nil, nil
+		return rules, describeRules(rules), nil
 	}
+	var names []doc.Raw
+	caller, readable := s.e.Auth.ScopeOf(s.caller), true
 	for _, l := range rules.Lookups() {
-		if caller := s.e.Auth.ScopeOf(s.caller); !own && !caller.Has(api.RightRead, l.Collection) {
-			return nil, nil, auth.Denial(caller.User(), api.RightRead, l.Collection)
+		if readable = readable && caller.Has(api.RightRead, l.Collection); !own && !readable {
+			return nil, nil, caller.Denial(api.RightRead, l.Collection)
 		}
+		names = append(names, doc.AppendString(doc.AppendArrayHead(nil, 1), "$$lookup."+l.Name))
 		lines = append(lines, fmt.Sprintf("lookup %s: %s of %s where %s", l.Name, l.Field, l.Collection, doc.Form2.AppendJSON(nil, l.Filter)))
 	}
 	now, e := s.e.SnapshotNow(ctx)
@@ -80,7 +82,11 @@ func (s *Session) completeRules(ctx context.Context, v *placement.View, rules *a
 	if e != nil {
 		return nil, nil, e
 	}
-	return found.Rules, lines, nil
+	shown := found.Rules
+	if !readable {
+		shown = rules.With(names)
+	}
+	return found.Rules, append(describeRules(shown), lines...), nil
 }
 
 // allowsNone reports whether rules allow an operation for no document.

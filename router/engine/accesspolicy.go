@@ -9,7 +9,6 @@ import (
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/engine/auth"
 )
 
 // checkAccessPolicy validates the row and field rules of a collection.
@@ -42,7 +41,7 @@ func (s *Session) checkLookup(v *placement.View, l *access.Lookup) *api.Error {
 		return api.Refuse(api.CodeBadPolicy, "%s is a view (use a collection or a materialized view)", l.Collection)
 	}
 	if scope := s.e.Auth.ScopeOf(s.caller); !scope.Has(api.RightRead, l.Collection) {
-		return auth.Denial(scope.User(), api.RightRead, l.Collection)
+		return scope.Denial(api.RightRead, l.Collection)
 	}
 	return router.RejectVault(v, l.Collection, "lookups")
 }

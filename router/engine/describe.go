@@ -53,7 +53,11 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 			}
 		}
 		if req.Name != "" && all == nil {
-			return nil, placement.NotFound(v, req.Name)
+			e := placement.NotFound(v, req.Name)
+			if kept := v.Protection(req.Name); req.Policies && kept != nil && kept.Policy(api.PolicyAccess) != nil {
+				e.Message += "; its name keeps an access policy until idb policy remove"
+			}
+			return nil, e
 		}
 		slices.SortFunc(all, func(a, b api.Descriptor) int { return strings.Compare(a.Collection.Name, b.Collection.Name) })
 		return &api.DescribeReply{Descriptors: all}, nil

@@ -51,7 +51,7 @@ func (r *Engine) jobs(ctx context.Context, caller *auth.Principal, req *api.Jobs
 		needed, on = api.RightManage, job.Collection
 	}
 	if !scope.Has(needed, on) && !ownsJob(scope, job) {
-		return nil, auth.Denial(scope.User(), needed, on)
+		return nil, scope.Denial(needed, on)
 	}
 	if job.Ended() {
 		return nil, api.Refuse(api.CodeBadRequest, "job %s has already ended (%s)", job.ID, job.State)

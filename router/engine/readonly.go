@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 
@@ -63,6 +64,8 @@ func (r *Engine) checkReadOnly(v *placement.View, req *api.AlterRequest) *api.Er
 	switch {
 	case req.Action == api.AlterRename && req.Rename == api.RenameReplace:
 		return r.RejectReplacing(v, req.To)
+	case req.Action == api.AlterRename && req.Rename == api.RenameSwap && r.isVault(req.Name) != r.isVault(req.To):
+		return cmp.Or(router.RejectVault(v, req.Name, "being replaced"), router.RejectVault(v, req.To, "being replaced"))
 	case req.Action == api.AlterClone:
 		if source, exists := v.Collection(req.To); exists {
 			if what := r.copyRules.Excluded(source.Policies, definition.Clone); what != "" {

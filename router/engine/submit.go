@@ -62,14 +62,10 @@ func (r *Engine) addJob(k JobKind) error {
 // the cluster if the name is empty.
 func (s *Session) Require(rights api.Rights, collection string) error {
 	scope := s.e.Auth.ScopeOf(s.caller)
-	switch {
-	case scope.Has(rights, collection):
+	if scope.Has(rights, collection) {
 		return nil
-	case collection != "" && scope.Restricted(collection) && len(scope.Readable(collection)) > 0:
-		return api.Refuse(api.CodeNotAllowed, "permission denied: the access policy of %s restricts user %s, and this operation needs the whole collection",
-			collection, scope.User())
 	}
-	return auth.Denial(scope.User(), rights, collection)
+	return scope.Denial(rights, collection)
 }
 
 // SubmitJob starts a job that runs with the session's principal, or returns the equal job that exists.

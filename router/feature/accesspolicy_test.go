@@ -2,11 +2,13 @@ package feature_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -86,6 +88,40 @@ func TestPastOfAReplacedCollection(t *testing.T) {
 		}
 		if fmt.Sprint(found) != want || fmt.Sprint(got) != want {
 			t.Errorf("a find returns %v and a get %v, want %s", found, got, want)
+		}
+	})
+}
+
+func TestVaultIsNotSwappedAway(t *testing.T) {
+	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+		c.Put("n1", "keys", "a", routertest.M{})
+		c.Put("n1", "plain", "a", routertest.M{})
+		c.setPolicy("keys", api.PolicyKeyVault, `{}`)
+		for _, err := range []error{c.rename("plain", "keys", api.RenameSwap), c.rename("keys", "plain", api.RenameSwap)} {
+			if router.CodeOf(err) != api.CodeKeyVault {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+func TestMigrationRecordsConcealDocuments(t *testing.T) {
+	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+		c.Put("n1", api.MigrationRecords, "migration/1", routertest.M{"steps": []any{routertest.M{"state": "applying", "error": "secret"}}})
+		c.Put("n1", api.MigrationRecords, "kept/1/2", routertest.M{"id": "secret"})
+		restricted := c.user("rita", api.Grant{Rights: api.RightRead, On: "*"})
+		exempt := c.user("max", api.Grant{Rights: api.RightRead | api.RightManage, On: "*"})
+		for s, want := range map[*engine.Session]int{restricted: 0, exempt: 2} {
+			var all string
+			for d, err := range s.Documents(t.Context(), api.FindRequest{Collection: api.MigrationRecords}) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				all += doc.Raw(d.Body).String()
+			}
+			if strings.Count(all, "secret") != want || !strings.Contains(all, "applying") {
+				t.Errorf("%s, want %d secrets", all, want)
+			}
 		}
 	})
 }

@@ -478,3 +478,30 @@ func TestUndeleteKeepsConcealedValues(t *testing.T) {
 		}
 	})
 }
+
+// The hidden fields of both shapes survive a replacement, which must still count as one of a single shape.
+func TestReplacementDuringAnExpansion(t *testing.T) {
+	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+		c.setRule("tasks", `{"hidden":["note","memo"]}`)
+		replacements := []string{`{"name":"A"}`, `{"title":"A"}`, `{"name":"B"}`, `{"title":"B"}`}
+		for _, id := range replacements { // the expansion has not reached these
+			c.store(id, `{"name":"A","note":"n"}`)
+		}
+		c.setPolicy("tasks", api.PolicyExpansion,
+			`{"migration":"m","forward":{"memo":"$note","title":"$name"},"reverse":{"note":"$memo","name":"$title"},"keep":"both"}`)
+		replace := func(write func(api.WriteItem) error, id, body string) {
+			err := write(api.WriteItem{Op: api.OpPut, ID: id, Body: c.value(body)})
+			got, value := c.bodies("tasks", 0)[id], body[len(body)-4:len(body)-1]
+			if err != nil || strings.Count(got, value) != 2 || strings.Count(got, `"n"`) != 2 {
+				t.Errorf("%s: %s stores %s, %v", id, body, got, err)
+			}
+		}
+		for _, body := range replacements {
+			replace(c.paths()["direct"], body, body)
+			for path, write := range c.paths() {
+				c.store(path, `{"name":"A","note":"n"}`)
+				replace(write, path, body)
+			}
+		}
+	})
+}

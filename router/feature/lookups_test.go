@@ -14,13 +14,19 @@ import (
 const membersPolicy = `{"version":2,"lookups":{"lists":{"from":"members","where":{"user":"$$user.id"},"select":"list"}},
 	"roles":{"ada":{"read":{"list":{"$in":"$$lookup.lists"}},"delete":{"by":"$$user.id"}}}}`
 
+func (c *guardedCluster) shareTasks() {
+	c.join(0)
+	c.setPolicy("members", api.PolicyAccess, `{"roles":{}}`)
+	c.setPolicy("tasks", api.PolicyAccess, membersPolicy)
+}
+
 func (c *guardedCluster) join(list int) {
 	c.Put("n1", "members", "ada", routertest.M{"user": "ada", "list": list})
 }
 
 func TestWritesFollowMemberships(t *testing.T) {
 	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
-		c.setPolicy("tasks", api.PolicyAccess, membersPolicy)
+		c.shareTasks()
 		for path, write := range c.paths() {
 			expect := func(want api.Code, op api.WriteOp, body string) {
 				t.Helper()
@@ -45,7 +51,7 @@ func TestWritesFollowMemberships(t *testing.T) {
 
 func TestMembershipIsInTheReadSet(t *testing.T) {
 	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
-		c.setPolicy("tasks", api.PolicyAccess, membersPolicy)
+		c.shareTasks()
 		c.join(1)
 		c.store("a", `{"list":1}`)
 		c.Put("n1", "copies", "first", routertest.M{})
@@ -91,6 +97,25 @@ func TestCascadeObservesThePolicy(t *testing.T) {
 			}
 			if err := remove(); err != nil || len(c.bodies("tasks", 0)) != 1 {
 				t.Errorf("checked %v: %v, and %v are left", checked, err, c.bodies("tasks", 0))
+			}
+		})
+	}
+}
+
+func TestSetNullObservesFieldRules(t *testing.T) {
+	for _, field := range []string{"note", "card", "rank"} {
+		inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+			defer c.runSinks(0)()
+			c.Put("n1", "lists", "l", routertest.M{})
+			c.reference("tasks", field, "lists", reference.SetNull)
+			c.setPolicy("tasks", api.PolicyCascades, `{"checked":["`+field+`"]}`)
+			c.store("mine", `{"owner":"ada","`+field+`":"l"}`)
+			err := c.transact(c.ada, func(ctx context.Context, tx *session.Tx) error {
+				_, err := tx.Write(ctx, "lists", api.WriteItem{Op: api.OpDelete, ID: "l"})
+				return err
+			})
+			if router.CodeOf(err) != api.CodeNotAllowed {
+				t.Errorf("%s: %v, and %s is stored", field, err, c.bodies("tasks", 0)["mine"])
 			}
 		})
 	}

@@ -313,6 +313,9 @@ func progressTable(views []indexView) table {
 			if !g.Built {
 				state, documents = "building", display.Thousands(int64(g.Done))+" of "+documents
 			}
+			if !g.Built && views[i].Failed != "" {
+				state, documents = "failed", "-"
+			}
 			if g.Error != "" {
 				state, documents = g.Error, "?"
 			}

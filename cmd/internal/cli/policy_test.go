@@ -113,6 +113,15 @@ func TestPolicyWarnings(t *testing.T) {
 	const lookups = `"lookups":{"l":{"from":"members","where":{"user":"$$user.id"},"select":"list"}}`
 	r.run(`put members a {"user":"ada","list":1}`)
 	r.says(r.run(`policy set tasks {"version":2,"exempt":[],%s,%s}`, lookups, rule), "without an index", "which has no policy")
+	migrations := t.TempDir()
+	for _, update := range []string{`{"$rename":{"user":"login"}}`, `{"$unset":{"list":1}}`} {
+		step := `{"steps":[{"update":{"collection":"members","update":` + update + `}}]}`
+		r.must(os.WriteFile(filepath.Join(migrations, "0001_members.json"), []byte(step), 0o600))
+		r.says(r.exits(exit.Fault, "migrate plan --dir %s", migrations), "access policy of tasks")
+	}
+	r.run("collection drop tasks --yes")
+	r.says(r.exits(exit.NotFound, "policy get tasks"), "its name keeps an access policy")
+	r.says(r.exits(exit.Fault, `access why ada insert tasks --role member --document {"owner":"bob"}`), "the access policy does not allow")
 	r.run("collection create log --capped-documents 10")
 	r.says(r.run(`policy set log {"version":2,%s}`, rule), "does not limit the cap")
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/access"
@@ -20,6 +21,7 @@ const maxNamedUsers = 10
 type policyCheck struct {
 	db     *client.DB
 	name   string
+	sample bool // it may read documents
 	policy *access.Policy
 	found  []finding
 }
@@ -30,7 +32,7 @@ func checkPolicy(ctx context.Context, db *client.DB, name string, sample bool) (
 	if body == nil {
 		return nil, err
 	}
-	k := &policyCheck{db: db, name: name}
+	k := &policyCheck{db: db, name: name, sample: sample}
 	if k.policy, err = access.Parse(body); err != nil {
 		return nil, fmt.Errorf("%s: this version of idb cannot read the access policy: %w", name, err)
 	}
@@ -107,7 +109,11 @@ func (k *policyCheck) checkUsers(ctx context.Context) error {
 		named := slices.ContainsFunc(roles, func(role string) bool { return slices.Contains(k.policy.Roles(), role) })
 		if err == nil && d.Allowed && (!named || len(roles) > 1) { // a single role with a rule is exempt only by the rule {}
 			users := byRoles[strings.Join(roles, ", ")]
-			k.add(`set "version": 2 and "exempt" to the roles that may bypass it, such as []`, "does not bind %s (%s), who may manage it through %s",
+			advice := `set "version": 2 and "exempt" to the roles that may bypass it, such as []`
+			if k.policy.Exempt() != nil {
+				advice = `a role with the rule {} restricts nothing; list it in "exempt" if that is intended`
+			}
+			k.add(advice, "does not bind %s (%s), who may manage it through %s",
 				display.Plural(len(users), "user"), strings.Join(users[:min(len(users), maxNamedUsers)], ", "), strings.Join(roles, ", "))
 		}
 	}
@@ -120,7 +126,7 @@ func (k *policyCheck) checkLookups(ctx context.Context) error {
 		from := k.db.Collection(l.Collection)
 		indexes, err := from.Indexes(ctx)
 		if exit.HasCode(err, api.CodeCollectionNotFound) {
-			k.add("idb collection create "+display.ShellWord(l.Collection), "looks up %s, which does not exist", l.Collection)
+			k.add(`create it with a policy, or correct "from", which is a name within the database`, "looks up %s, which does not exist", l.Collection)
 			continue
 		}
 		if err != nil {
@@ -139,7 +145,14 @@ func (k *policyCheck) checkLookups(ctx context.Context) error {
 			return err
 		}
 		if own == nil {
-			k.add("idb policy set "+display.ShellWord(l.Collection), "looks up %s, which has no policy: whoever may write it can grant any access", l.Collection)
+			k.add("idb policy set "+display.ShellWord(l.Collection), "looks up %s, which has no policy, so the requests that need the lookup fail", l.Collection)
+		}
+		if k.sample && l.Field != doc.FieldID {
+			if missing, err := missingPaths(ctx, from, []string{l.Field}); err != nil {
+				return err
+			} else if len(missing) > 0 {
+				k.add(checkSpelling, "selects %s of %s, which no document in a sample has", l.Field, l.Collection)
+			}
 		}
 	}
 	return nil
@@ -148,25 +161,31 @@ func (k *policyCheck) checkLookups(ctx context.Context) error {
 // pathSample bounds the documents in which a hidden or masked field is looked for.
 const pathSample = 1000
 
+const checkSpelling = "check the spelling, which is case-sensitive"
+
 // checkPaths finds hidden and masked paths that may be misspelled.
 func (k *policyCheck) checkPaths(ctx context.Context) error {
-	missing, seen := k.policy.Concealed(), 0
+	missing, err := missingPaths(ctx, k.db.Collection(k.name), k.policy.Concealed())
+	if len(missing) > 0 {
+		k.add(checkSpelling, "conceals %s, which no document in a sample has", strings.Join(missing, ", "))
+	}
+	return err
+}
+
+// missingPaths returns those paths that no document of a sample has, or nil if the collection is empty.
+func missingPaths(ctx context.Context, c *client.Collection, paths []string) (missing []string, _ error) {
 	for _, opts := range [][]client.ReadOption{{client.Limit(pathSample / 2)}, {client.Limit(pathSample / 2), client.Reverse()}} {
-		for d, err := range k.db.Collection(k.name).Scan(ctx, opts...) {
+		for d, err := range c.Scan(ctx, opts...) {
 			if err != nil {
-				return err
+				return nil, err
 			}
-			seen++
-			missing = slices.DeleteFunc(missing, func(path string) bool { return access.HasPath(d.Body(), path) })
-			if len(missing) == 0 {
-				return nil
+			paths = slices.DeleteFunc(paths, func(path string) bool { return access.HasPath(d.Body(), path) })
+			if missing = paths; len(missing) == 0 {
+				return nil, nil
 			}
 		}
 	}
-	if seen > 0 {
-		k.add("check the spelling, which is case-sensitive", "conceals %s, which no document in a sample has", strings.Join(missing, ", "))
-	}
-	return nil
+	return missing, nil
 }
 
 // warnOfPolicy prints the findings after a change. The change has succeeded, so a failure is only mentioned.

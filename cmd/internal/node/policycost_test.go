@@ -64,6 +64,7 @@ func BenchmarkPolicyCost(b *testing.B) {
 	must(admin.Collection("tasks").SetAccessPolicy(ctx, json.RawMessage(`{"version": 2,
 		"lookups": {"lists": {"from": "members", "where": {"user": "$$user.id"}, "select": "list"}},
 		"roles": {"member": {"read": {"owner": "$$user.id"}}, "sharer": {"read": {"owner": {"$in": "$$lookup.lists"}}}}}`)))
+	must(admin.Collection("members").SetAccessPolicy(ctx, json.RawMessage(`{"version": 2, "roles": {}}`)))
 	must(nil, admin.CreateUser(ctx, "m3", "p", "sharer"))
 	must(nil, admin.CreateUser(ctx, "u7", "p", "member"))
 	member, sharer := dial(client.WithUser("u7", "p")), dial(client.WithUser("m3", "p"))

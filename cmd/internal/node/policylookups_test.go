@@ -35,6 +35,15 @@ func TestMembershipEndsOnEachProtocol(t *testing.T) {
 		s.put("members", fmt.Sprint(list), client.D{"user": "ada", "list": list})
 	}
 	s.setPolicy("items", listsPolicy)
+	_, read := ada.Collection("items").Get(ctx, "0")
+	_, write := ada.Collection("items").Put(ctx, "0", client.D{"list": 0})
+	if !strings.Contains(fmt.Sprint(read), "policy of its own") || !strings.Contains(fmt.Sprint(write), "policy of its own") {
+		t.Errorf("with unprotected memberships: %v; %v", read, write)
+	}
+	s.setPolicy("members", `{"version": 2, "roles": {}}`)
+	if d, err := ada.CheckAccess(ctx, client.AccessQuery{Operation: api.AccessRead, Collection: "items"}); err != nil || strings.Contains(fmt.Sprint(d.Rules), "[0,1]") {
+		t.Errorf("access why shows memberships that the user may not read: %+v, %v", d, err)
+	}
 	before := s.admin.Now()
 
 	do := s.mongo("ada")

@@ -282,7 +282,7 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 		if !whole {
 			prefixes := v.Prefixes(u, n.rights, of)
 			if len(prefixes) == 0 || entries {
-				return Denial(u.Name, n.rights, n.on)
+				return cmp.Or(s.denyDatabaseFeed(req), Denial(u.Name, n.rights, n.on))
 			}
 			if e := confine(req, n, prefixes, v.Level); e != nil {
 				return e

@@ -32,6 +32,14 @@ func (s Scope) Rules(collection string) *access.Rules {
 	return access.Bind(s.view, collection, c, s.Subject())
 }
 
+// RulesOfName is Rules, or else those that the next collection of a name will have.
+func (s Scope) RulesOfName(name string) *access.Rules {
+	if s.all || s.view == nil {
+		return nil
+	}
+	return access.Bind(s.view, name, s.view.Protection(name), s.Subject())
+}
+
 // policyRules is Rules if the collection's access policy restricts the scope, and otherwise nil. For an
 // empty name it returns those of any such collection.
 func (s Scope) policyRules(collection string) (name string, rules *access.Rules) {
@@ -56,6 +64,30 @@ func (s Scope) policyRules(collection string) (name string, rules *access.Rules)
 func (s Scope) Restricted(collection string) bool {
 	_, rules := s.policyRules(collection)
 	return rules != nil
+}
+
+// Denial is the error for a scope that lacks some permissions on a whole collection. It names an access policy that
+// withholds them.
+func (s Scope) Denial(rights api.Rights, collection string) *api.Error {
+	if collection != "" && s.user != nil && s.Restricted(collection) && len(s.view.Prefixes(s.user, rights, collection)) > 0 {
+		return api.Refuse(api.CodeNotAllowed, "permission denied: the access policy of %s restricts user %s, and this operation needs the whole collection",
+			collection, s.User())
+	}
+	return Denial(s.User(), rights, collection)
+}
+
+// denyDatabaseFeed returns an error if a request is a feed of a database in which an access policy restricts the scope.
+func (s Scope) denyDatabaseFeed(req api.Message) *api.Error {
+	q, ok := req.(*api.WatchRequest)
+	if !ok || q.Collection != "" || q.Database == "" {
+		return nil
+	}
+	for c := range s.view.Collections.WithAccessPolicy() {
+		if api.DatabaseOf(c.Name) == q.Database && s.Restricted(c.Name) && len(s.Readable(c.Name)) > 0 {
+			return s.Denial(api.RightRead, c.Name)
+		}
+	}
+	return nil
 }
 
 // checkPolicy denies what a permission allows and an access policy does not. It reports whether a policy

@@ -300,7 +300,7 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 		d.rejection = t.r.Rejected(ctx, d.coll, d.id(), next.Rejection)
 		return nil
 	}
-	d.denied = d.checked && !t.refs.rules[d.coll.ID].AllowsAction(old, next.Body, t.ID.Time)
+	d.denied = d.denied && next.Body != nil || d.checked && !t.refs.rules[d.coll.ID].AllowsAction(old, next.Body, t.ID.Time)
 	t.refs.inspect(d, old.Body, next.Body)
 	if len(d.items) == 0 && !d.changed {
 		return nil

@@ -58,6 +58,9 @@ func (r *Committer) ReadLookups(ctx context.Context, v *placement.View, rules *a
 			return nil, lookupConflict(coll.Name)
 		}
 		if e == nil {
+			e = r.CheckByCatalog(ctx, lookup.Collection, lookup.CheckSource)
+		}
+		if e == nil {
 			l.values[i], e = lookup.Values(page.Values)
 		}
 		if e != nil {

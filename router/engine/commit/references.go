@@ -171,7 +171,10 @@ func (r *references) act(d *evaluatedDoc, old, next doc.Raw) doc.Raw {
 			continue
 		}
 		d.changed = true
-		d.checked = d.checked || slices.Contains(checkedFields(d.coll), ref.Field)
+		if slices.Contains(checkedFields(d.coll), ref.Field) {
+			d.checked = true
+			d.denied = d.denied || action == reference.SetNull && r.rules[d.coll.ID].Protects(ref.Field)
+		}
 		if action == reference.Cascade {
 			d.cascaded = r.findDeleted(d, ref, next)
 			return nil
@@ -313,7 +316,7 @@ func (r *references) check(d *evaluatedDoc) error {
 	switch l := d.dangling; {
 	case d.denied:
 		return &Violation{Subject: d.cause.subject(), Code: api.CodeNotAllowed, Detail: fmt.Sprintf(
-			"permission denied: the access policy of %s does not allow changing a document that references it (see idb access why)", d.coll.Name)}
+			"permission denied: the access policy of %s does not allow changing a document that references it", d.coll.Name)}
 	case l != nil:
 		cause, state := r.deleted[l.to], ""
 		if l.State == reference.Checking {

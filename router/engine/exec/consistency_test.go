@@ -259,6 +259,7 @@ func TestSmallFindSkipsForDistinct(t *testing.T) {
 	check("city", `{"city":{"$gt":"Kiel"}}`, 200)
 	check("n", `{"city":"Rome"}`, 400)
 	check("city", `{"n":{"$gt":21}}`, 1600)
+	check("city", `{"city":{"$gt":""},"_id":{"$regex":"77$"}}`, 4100)
 	for i := range 12 { // some of them follow a document without the field
 		id := fmt.Sprint("null", i)
 		c.Put("n1", "items", id, M{"city": nil, "n": 2})

@@ -109,6 +109,9 @@ func (r *Executor) lookUp(ctx context.Context, rules *access.Rules, how api.Find
 		req.NoCursor, req.Narrow, req.AtTime, req.NotBefore = how.NoCursor, how.Narrow, how.AtTime, how.NotBefore
 		page, e := r.Find(ctx, nil, &req, nil)
 		if e == nil {
+			e = r.CheckByCatalog(ctx, lookup.Collection, lookup.CheckSource)
+		}
+		if e == nil {
 			values[i], e = lookup.Values(page.Values)
 		}
 		if e != nil && e.Code != api.CodeCollectionNotFound {

@@ -70,13 +70,19 @@ func (f *findExecution) withhold(page *api.FindPage) {
 	}
 }
 
-var byIDDescending, _ = doc.FromJSON([]byte(`{"_id": -1}`))
+var (
+	byIDDescending, _ = doc.FromJSON([]byte(`{"_id": -1}`))
+	onlyID, _         = doc.FromJSON([]byte(`{"_id": 1}`))
+)
 
 // findVisible returns the plan of a scan under a policy, whose filter may then use an index.
 func (s *scanExecution) findVisible() (Operator, *api.Error) {
 	want := &api.FindRequest{Collection: s.req.Collection, Prefix: s.req.Prefix, Limit: uint64(min(s.docsLeft, defaultScanDocs) + 1)}
 	if s.from.reverse {
 		want.Sort = byIDDescending
+	}
+	if s.req.NoBody { // a find without bodies may answer from an index, which has no versions
+		want.Fields = onlyID
 	}
 	f := s.r.newFind(s.caller, nil, want, s.start)
 	f.view, f.coll, f.from, f.shrink, f.rules, f.query.Rules = s.view, s.coll, s.from, s.shrink, s.rules, s.rules
@@ -91,14 +97,20 @@ func (s *scanExecution) findVisible() (Operator, *api.Error) {
 	if f.query.Sort != nil && f.past.ID != "" {
 		f.past.Key, _ = f.query.Sort.AppendKey(nil, doc.EmptyMap(), doc.Meta{ID: f.past.ID}) // the cursor's ID is valid
 	}
-	return visibleScan{&topK{f: f, query: f.query, first: int(want.Limit), maxBytes: min(s.bytesLeft, scanMemory/2>>s.shrink), noBody: s.req.NoBody}}, nil
+	return visibleScan{&topK{f: f, query: f.query, first: int(want.Limit), maxBytes: min(s.bytesLeft, scanMemory/2>>s.shrink)}, s.req.NoBody}, nil
 }
 
 // visibleScan records its find as a query, so that the index advisor sees which indexes a policy needs.
-type visibleScan struct{ *topK }
+type visibleScan struct {
+	*topK
+	onlyIDs bool
+}
 
 func (o visibleScan) Next(ctx context.Context, out *Batch) error {
 	err := o.topK.Next(ctx, out)
+	for i := 0; o.onlyIDs && i < len(out.Docs); i++ {
+		out.Docs[i].Body = nil
+	}
 	if err == nil && len(out.Docs) > 0 {
 		o.f.r.recordQuery(o.f.want, o.f, &api.FindPage{Docs: out.Docs}, nil)
 	}

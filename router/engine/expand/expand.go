@@ -204,6 +204,25 @@ func (x *Expansion) Sync(ctx context.Context, id string, stored, next doc.Raw) (
 	return next, nil
 }
 
+// Written prepares a body for Sync if an access policy has put hidden fields back. known is the part that its writer
+// knows. If that has only one shape, the hidden fields must neither count as the other one, nor be lost with it.
+func (x *Expansion) Written(ctx context.Context, id string, stored, known, body doc.Raw) (_ doc.Raw, err error) {
+	written, omitted := x.old, x.new
+	if !written.in(known) {
+		written, omitted = omitted, written
+	}
+	if !written.in(known) || omitted.in(known) || !omitted.in(body) {
+		return body, nil
+	}
+	if _, synced := x.marker(stored); synced { // the written shape has all hidden values
+		return omitted.remove(body), nil
+	}
+	if body, err = written.complete(ctx, id, body); err != nil {
+		return nil, err
+	}
+	return omitted.complete(ctx, id, body)
+}
+
 // CheckPaths returns an error if the name of a field leads through an array of a document.
 func (x *Expansion) CheckPaths(body doc.Raw) error {
 	for _, f := range slices.Concat(x.old, x.new) {

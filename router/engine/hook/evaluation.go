@@ -74,7 +74,7 @@ func (e *Evaluation) Run(ctx context.Context) (r Result, err error) {
 		stored := e.Old
 		body, rejection := guard.Merge(next.Body, e.Limits.MaxBytes)
 		if rejection == nil {
-			stored.Body, rejection, err = e.derive(ctx, derivers, guard.Stored(), body)
+			stored.Body, rejection, err = e.derive(ctx, derivers, guard, body)
 		}
 		if err != nil {
 			return r, err
@@ -90,7 +90,7 @@ func (e *Evaluation) Run(ctx context.Context) (r Result, err error) {
 		r.Body, r.Rejection = guard.Merge(next.Body, e.Limits.MaxBytes)
 	}
 	if derived && r.Body != nil && r.Rejection == nil {
-		r.Body, r.Rejection, err = e.derive(ctx, derivers, guard.Stored(), r.Body)
+		r.Body, r.Rejection, err = e.derive(ctx, derivers, guard, r.Body)
 	}
 	if r.Rejection != nil || err != nil {
 		return r, err
@@ -134,8 +134,8 @@ func (e *Evaluation) derivers() (all Chain) {
 	return all
 }
 
-func (e *Evaluation) derive(ctx context.Context, derivers Chain, old, next doc.Raw) (doc.Raw, *api.Error, error) {
-	change := Change{Writer: e.Writer, Collection: e.Collection, ID: e.ID, Old: old, New: next}
+func (e *Evaluation) derive(ctx context.Context, derivers Chain, guard access.Guard, next doc.Raw) (doc.Raw, *api.Error, error) {
+	change := Change{Writer: e.Writer, Collection: e.Collection, ID: e.ID, Old: guard.Stored(), New: next, Guard: &guard}
 	rejection, err := derivers.Run(ctx, &change, e.Limits)
 	return change.New, rejection, err
 }

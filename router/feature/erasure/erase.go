@@ -137,7 +137,7 @@ func (x *erasure) count(b *engine.Batch) {
 			b.Add("versions"+suffix, h.versions)
 		}
 		switch {
-		case !x.containsIdentifier(h.ID):
+		case !x.containsIdentifier([]byte(h.ID)):
 		case h.Policy(api.PolicyStreams) != nil && !h.Dropping():
 			b.Note(name, "the name of a stream contains the identifier")
 		case h.Newest == fsm.KeepNewest:

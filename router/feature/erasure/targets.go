@@ -129,53 +129,8 @@ func (x *erasure) isSelected(selectors []api.Selector, id string, body doc.Raw) 
 	return selected
 }
 
-// mentions reports whether a record or a text has an identifier, and not just a longer word that begins with it.
-func (x *erasure) mentions(b []byte) bool {
-	for text := range x.texts {
-		if hasWord(b, text) {
-			return true
-		}
-	}
-	return false
-}
-
-// hasWord reports whether b has a text that no letter or digit continues. In an encoded value any byte may follow a
-// string, so its length counts too. A text of maxText bytes may be a part of a longer one.
-func hasWord(b []byte, text string) bool {
-	if len(text) >= maxText {
-		return bytes.Contains(b, []byte(text))
-	}
-	if !isWordByte(text[len(text)-1]) || bytes.Contains(b, doc.AppendString(nil, text)) {
-		return bytes.Contains(b, []byte(text))
-	}
-	for {
-		at := bytes.Index(b, []byte(text))
-		if at < 0 {
-			return false
-		}
-		if end := at + len(text); end == len(b) || !isWordByte(b[end]) {
-			return true
-		}
-		b = b[at+1:]
-	}
-}
-
-func isWordByte(c byte) bool {
-	return c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
-}
-
-// containsIdentifier reports whether any part of an ID is an identifier.
-func (x *erasure) containsIdentifier(id string) bool {
-	for text := range x.texts {
-		if strings.Contains(id, text) {
-			return true
-		}
-	}
-	return false
-}
-
 func (x *erasure) erasesID(id string) bool {
-	return x.IDs == api.EraseAllIDs || x.IDs != api.EraseNoIDs && x.containsIdentifier(id)
+	return x.IDs == api.EraseAllIDs || x.IDs != api.EraseNoIDs && x.containsIdentifier([]byte(id))
 }
 
 // affectedView is a materialized view that depends on a collection with erased documents.
@@ -244,7 +199,9 @@ func (x *erasure) findCopies(ctx context.Context, cutoff hlc.Timestamp) ([]*hit,
 			derived(state.ID, state, always, func(*fsm.Stored, bool) bool { return true })
 		}
 	}
-	isResult := func(v *fsm.Stored, _ hlc.Timestamp) bool { return v.Time == 0 || x.times[v.Time] || x.mentions(v.Body) }
+	isResult := func(v *fsm.Stored, _ hlc.Timestamp) bool {
+		return v.Time == 0 || x.times[v.Time] || x.isMentionedIn(v.Body)
+	}
 	now := x.e.Opts.Placement.View()
 	if c, ok := now.Collection(api.SessionRecords); ok {
 		targets[c.ID] = &target{Collection: c, matches: isResult, replace: x.e.StripRecord}
@@ -268,7 +225,7 @@ func (x *erasure) findCopies(ctx context.Context, cutoff hlc.Timestamp) ([]*hit,
 func (x *erasure) isConsumerCopy(v *fsm.Stored, superseded hlc.Timestamp) bool {
 	letter, err := cdc.DecodeLetter(v.Body)
 	if err != nil {
-		return superseded != 0 && x.mentions(v.Body)
+		return superseded != 0 && x.isMentionedIn(v.Body)
 	}
 	event := &letter.Event
 	if h := x.erased[documentKey{placement.CollectionID(event.Number), event.Doc.ID}]; h != nil && event.Time <= uint64(h.Through) {

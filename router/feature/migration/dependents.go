@@ -195,6 +195,11 @@ func (c *fieldChanges) dependents(v *placement.View, coll *placement.Collection,
 		}
 		add(api.DependentPolicy, slices.DeleteFunc(c.unprotected(p), func(field string) bool { return slices.Contains(c.copied, field) })...)
 	}
+	for other := range v.Collections.WithAccessPolicy() {
+		if p, err := access.Parse(other.Policy(api.PolicyAccess).Body); err == nil {
+			add(api.DependentPolicy+" of "+other.Name, p.LookedUp(other.Name, coll.Name)...)
+		}
+	}
 	for _, view := range viewsOn(v, coll.Name) {
 		addText(view.what, view.pipeline)
 	}

@@ -53,7 +53,13 @@ func (h expansionHook) Before(ctx context.Context, c *hook.Change) error {
 		c.New = x.Mark(c.Old, c.New)
 		return nil
 	}
-	body, err := x.Sync(ctx, c.ID, c.Old, c.New)
+	body := c.New
+	if c.Guard != nil && c.Guard.Reads() != nil {
+		body, err = x.Written(ctx, c.ID, c.Old, c.Guard.Known(body), body)
+	}
+	if err == nil {
+		body, err = x.Sync(ctx, c.ID, c.Old, body)
+	}
 	if err != nil {
 		return cmp.Or(ctx.Err(), hook.Reject("migration %s: %v", x.Migration, err))
 	}

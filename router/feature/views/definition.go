@@ -173,7 +173,9 @@ func checkMaterializedPolicy(ctx context.Context, s *engine.Session, v *placemen
 // sourceOf returns the collection that a view follows, or why the view cannot be maintained at present.
 func sourceOf(r *engine.Engine, v *placement.View, name string, d *Definition) (*placement.Collection, *api.Error) {
 	on := d.Source(v)
-	if scope := r.Auth.ScopeOf(d.principal()); !scope.Has(api.RightRead, on) {
+	if scope := r.Auth.ScopeOf(d.principal()); scope.Restricted(on) {
+		return nil, scope.Denial(api.RightRead, on)
+	} else if !scope.Has(api.RightRead, on) {
 		return nil, auth.Denial(d.User, api.RightRead, on)
 	}
 	source, exists := v.Collection(on)

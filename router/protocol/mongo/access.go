@@ -7,7 +7,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/engine/auth"
 )
 
 // changing has the commands that change something, and the right that they need on their collection.
@@ -71,7 +70,7 @@ func (c *call) needs(rights api.Rights, on string) error {
 	if c.s.o.Logins.May(&c.conn.who, rights, on) {
 		return nil
 	}
-	return refuse(codeUnauthorized, "%s", auth.Denial(c.conn.who.User, rights, on).Message)
+	return refuse(codeUnauthorized, "%s", c.scope.Denial(rights, on).Message)
 }
 
 // mayDeliver denies a batch of a cursor whose user has lost a read permission since the cursor was opened.

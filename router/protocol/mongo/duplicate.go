@@ -50,6 +50,9 @@ func (c *call) duplicated(ctx context.Context, collection string, document doc.R
 			return duplicateID(collection, doc.AppendString(nil, id))
 		}
 		other := c.holder(ctx, collection)(text[from+len(by) : at])
+		if document == nil && other == nil { // a policy hides it, so only the message has the value
+			return err
+		}
 		if document == nil {
 			document, other = other, nil
 		}

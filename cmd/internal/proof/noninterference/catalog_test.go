@@ -56,9 +56,14 @@ var catalogOperations = []func(w *world, open dice, next, archive string){
 		}()
 		Until(w.t, "$out has built its indexes", func() bool {
 			w.ReconcileIndexes(w.t)
+			for _, n := range w.Nodes {
+				n.Router.BuildUnique(w.t.Context(), w.Places.View())
+			}
 			return len(result) > 0
 		})
 		w.must(<-result)
+		w.mark()
+		w.filled = w.marks[len(w.marks)-1]
 	},
 }
 

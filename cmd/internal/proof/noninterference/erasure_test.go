@@ -17,8 +17,8 @@ import (
 	"github.com/impossibledb/idb/txn/session"
 )
 
-// people have identifiers that begin with each other.
-var people = []string{`"ada@example.org"`, `"ada@example.organic"`, `"customer17"`, `"customer170"`, `"customer1"`}
+// people have identifiers that are parts of each other.
+var people = []string{`"ada@example.org"`, `"ada@example.organic"`, `"nada@example.org"`, `"customer17"`, `"customer170"`, `"customer1"`}
 
 // personalData has documents, session records and stored errors, each of one person.
 type personalData struct {

@@ -26,8 +26,9 @@ var treatments = map[string]treatment{
 	"Cursor": opaque, "Place": opaque, "From": opaque, "Until": opaque, "Token": opaque,
 }
 
-// incidental matches versions, timestamps and transaction IDs in documents and error messages.
-var incidental = regexp.MustCompile(`"_version":\d+|"_(created|updated)At":("[^"]*"|\{[^}]*\})|\d{4}-\d\d-\d\dT[\d:.]+Z|version (is )?\d+|transaction [0-9a-f-]{8,}`)
+// incidental matches versions, timestamps, transaction IDs and random temporary names in documents and error messages.
+var incidental = regexp.MustCompile(`"_version":\d+|"_(created|updated)At":("[^"]*"|\{[^}]*\})|\d{4}-\d\d-\d\dT[\d:.]+Z|version (is )?\d+|` +
+	`transaction [0-9a-f-]{8,}|system\.tmp\.out\.[\w.]+`)
 
 // observe records all that the user can see of a response.
 func (x *trial) observe(v any) {

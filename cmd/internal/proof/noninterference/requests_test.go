@@ -234,7 +234,7 @@ func (x *trial) feed() {
 		req.Filter = x.raw(x.filter())
 	}
 	if x.oneIn(4) {
-		send[api.ChangesPage](x, api.KindChanges, &api.ChangesRequest{Collection: x.name, After: req.After, NoBody: req.NoBody})
+		send[api.ChangesPage](x, api.KindChanges, &api.ChangesRequest{Collection: x.name, After: max(req.After, x.filled), NoBody: req.NoBody})
 		return
 	}
 	for more := true; more; {

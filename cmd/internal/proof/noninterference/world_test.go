@@ -163,6 +163,7 @@ type world struct {
 	marks   []uint64          // timestamps of the same steps in both worlds
 	live    liveSet
 	renames int
+	filled  uint64 // when $out has last written other, in parallel batches whose order is arbitrary
 }
 
 func newWorld(t *testing.T, v variant, seed, side uint64) *world {
@@ -264,6 +265,9 @@ func (w *world) createCollections() {
 	w.createOther("other")
 	w.write("members", w.put("red", membership(user, "red")))
 	w.CreateIndex(t, "members", By("user"))
+	if w.version2 {
+		w.setPolicy("members", api.PolicyAccess, `{"roles": {}}`)
+	}
 	if policy := w.policy(); policy != "" {
 		w.setPolicy("main", api.PolicyAccess, policy)
 		w.setPolicy("other", api.PolicyAccess, policy)

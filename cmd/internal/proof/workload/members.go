@@ -67,6 +67,9 @@ func (w *memberships) Setup(ctx context.Context, db *client.DB) (err error) {
 		}
 	}
 	if err == nil {
+		_, err = db.Collection(w.full("of")).SetAccessPolicy(ctx, json.RawMessage(`{"version": 2, "roles": {}}`))
+	}
+	if err == nil {
 		err = w.createIndex(ctx, db.Collection(w.full("of")))
 	}
 	if err == nil {
