@@ -4,6 +4,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-packages=$(grep -rl --include='*_test.go' IDB_TEST_GOLDEN . | grep -v '^./scripts/' | xargs -n1 dirname | sort -u)
+packages=$(grep -rl --include='*_test.go' IDB_TEST_GOLDEN . | grep -v '^./scripts/\|^./bin/' | xargs -n1 dirname | sort -u)
 IDB_TEST_GOLDEN=write go test -count=1 $packages
 git --no-pager diff --stat -- '*testdata*' docs

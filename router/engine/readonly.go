@@ -2,7 +2,6 @@ package engine
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"slices"
 
@@ -64,8 +63,6 @@ func (r *Engine) checkReadOnly(v *placement.View, req *api.AlterRequest) *api.Er
 	switch {
 	case req.Action == api.AlterRename && req.Rename == api.RenameReplace:
 		return r.RejectReplacing(v, req.To)
-	case req.Action == api.AlterRename && req.Rename == api.RenameSwap && r.isVault(req.Name) != r.isVault(req.To):
-		return cmp.Or(router.RejectVault(v, req.Name, "being replaced"), router.RejectVault(v, req.To, "being replaced"))
 	case req.Action == api.AlterClone:
 		if source, exists := v.Collection(req.To); exists {
 			if what := r.copyRules.Excluded(source.Policies, definition.Clone); what != "" {

@@ -92,19 +92,6 @@ func TestPastOfAReplacedCollection(t *testing.T) {
 	})
 }
 
-func TestVaultIsNotSwappedAway(t *testing.T) {
-	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
-		c.Put("n1", "keys", "a", routertest.M{})
-		c.Put("n1", "plain", "a", routertest.M{})
-		c.setPolicy("keys", api.PolicyKeyVault, `{}`)
-		for _, err := range []error{c.rename("plain", "keys", api.RenameSwap), c.rename("keys", "plain", api.RenameSwap)} {
-			if router.CodeOf(err) != api.CodeKeyVault {
-				t.Error(err)
-			}
-		}
-	})
-}
-
 func TestMigrationRecordsConcealDocuments(t *testing.T) {
 	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
 		c.Put("n1", api.MigrationRecords, "migration/1", routertest.M{"steps": []any{routertest.M{"state": "applying", "error": "secret"}}})

@@ -2,6 +2,7 @@ package feature_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -201,6 +202,15 @@ func TestErasureEndsOlderTransactions(t *testing.T) {
 		if err != nil || counted != 0 {
 			t.Errorf("a transaction that has read %d erased documents has committed: %v", counted, err)
 		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		name := routertest.Value(t, `{"id":1}`)
+		retryable := engine.BatchOptions{Retry: &engine.OperationID{Session: name, Key: engine.SessionKey("", name), Number: 1}}
+		later := engine.Statement{Collection: "items", Filter: routertest.Value(t, `{"_id":"d1"}`), Update: routertest.Value(t, `{"$set":{"a":1}}`)}
+		if results, err := c.admin.Execute(ctx, retryable, []engine.Statement{later}); err != nil || results[0].Modified != 1 {
+			t.Errorf("a statement after the erasure: %+v, %v", results, err)
+		}
 	})
 }
 
@@ -212,16 +222,42 @@ func TestEraseRemovesStoredErrors(t *testing.T) {
 		c.Put("n1", records, "quotes", routertest.M{"error": `cannot convert "ada@example.org"`})
 		c.Put("n1", records, "names", routertest.M{"steps": []any{routertest.M{"error": "items/x: cannot convert"}}})
 		c.Put("n1", records, "other", routertest.M{"error": `items/xy: cannot convert "ada@example.organic"`})
-		sub := c.erasure("e", api.EraseArgs{}, `"ada@example.org"`, "items:by")
-		c.submit(*sub)
+		c.Put("n1", records, "kept", routertest.M{"id": "ada@example.org"})
+		c.submit(*c.erasure("e", api.EraseArgs{}, `"ada@example.org"`, "items:by"))
 		c.await("e", api.JobSucceeded)
 		c.checkBodies(records, map[string]string{
 			"quotes": `{"error":"` + placement.ErasedText + `"}`,
+			"kept":   `{"id":"` + placement.ErasedText + `"}`,
 			"names":  `{"steps":[{"error":"` + placement.ErasedText + `"}]}`,
 			"other":  `{"error":"items/xy: cannot convert \"ada@example.organic\""}`,
 		})
 		if c.stores(`ada@example.org"`) {
 			t.Error("an earlier version has the identifier")
+		}
+	})
+}
+
+func TestEraseReachesBranchesOfViews(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		defer c.runSinks(0)()
+		c.Put("n1", "items", "x", routertest.M{"by": "ada", "text": "planted"})
+		view := api.View{On: "items", Pipeline: routertest.Value(t, `[{"$project":{"text":1}}]`)}
+		c.alter(api.AlterRequest{Name: "texts", Action: api.AlterMaterialize, View: view})
+		routertest.Until(t, "the view is built", func() bool {
+			c.ReconcileIndexes(t)
+			docs, _, _ := c.Scan("n2", &api.ScanRequest{Collection: "texts"})
+			return len(docs) == 41
+		})
+		id := c.submitArgs(api.JobBranch, api.BranchArgs{Name: "trial", Collections: []string{"texts"}})
+		routertest.Until(t, "the branch is made", func() bool {
+			c.ReconcileIndexes(t)
+			return !c.Places.View().Job(id).Active()
+		})
+		c.await(id, api.JobSucceeded)
+		c.submit(*c.erasure("e", api.EraseArgs{}, `"ada"`, "items:by"))
+		c.await("e", api.JobSucceeded)
+		if left := c.bodies("trial.texts", 0); len(left) != 40 || c.stores("planted") {
+			t.Errorf("%d rows are left; the text is stored: %v", len(left), c.stores("planted"))
 		}
 	})
 }

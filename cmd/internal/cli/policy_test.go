@@ -117,7 +117,7 @@ func TestPolicyWarnings(t *testing.T) {
 	for _, update := range []string{`{"$rename":{"user":"login"}}`, `{"$unset":{"list":1}}`} {
 		step := `{"steps":[{"update":{"collection":"members","update":` + update + `}}]}`
 		r.must(os.WriteFile(filepath.Join(migrations, "0001_members.json"), []byte(step), 0o600))
-		r.says(r.exits(exit.Fault, "migrate plan --dir %s", migrations), "access policy of tasks")
+		r.says(r.exits(exit.Conflict, "migrate plan --dir %s", migrations), "access policy of tasks")
 	}
 	r.run("collection drop tasks --yes")
 	r.says(r.exits(exit.NotFound, "policy get tasks"), "its name keeps an access policy")

@@ -149,7 +149,8 @@ func RedactValidation(s Scope, collection, id string, e *api.Error) *api.Error {
 // redactRejection removes the reason of an index or a migration, which may quote any field. A plugin has seen only
 // what the user knows.
 func redactRejection(s Scope, collection, subject string, e *api.Error) *api.Error {
-	if !s.Rules(collection).ConcealsFields() || strings.HasPrefix(e.Message, subject+": plugin ") {
+	if !s.Rules(collection).ConcealsFields() || strings.HasPrefix(e.Message, subject+": plugin ") ||
+		e.Message == subject+": "+s.view.Links.ReadOnly(collection) {
 		return e
 	}
 	return api.Refuse(e.Code, "%s: a rule of the collection rejects the write (the access policy withholds the details)", subject)

@@ -37,6 +37,7 @@ func (t *Transaction) renamed(v *placement.View) *api.Error {
 		for j := range c.Searches {
 			since = min(since, c.Searches[j].At)
 		}
+		read := since
 		coll, bound := v.Numbered(c.Name, placement.CollectionID(c.Number))
 		if before := t.readCatalog; bound && before != nil && !mutant.On(mutant.NameUnbound) {
 			bound = before.Epoch >= coll.Bound
@@ -45,7 +46,7 @@ func (t *Transaction) renamed(v *placement.View) *api.Error {
 		if !bound || v.Replaced(c.Name, since) {
 			return api.Refuse(api.CodeTxnConflict, "%s: the collection was renamed, replaced or dropped during the transaction (run the transaction again)", c.Name)
 		}
-		if since < coll.ErasedAt && !mutant.On(mutant.ErasureUnfenced) { // nor can it tell what an erasure has removed
+		if read < coll.ErasedAt && !mutant.On(mutant.ErasureUnfenced) { // nor can it tell what an erasure has removed
 			return api.Refuse(api.CodeTxnConflict, "%s: documents were erased during the transaction (run the transaction again)", c.Name)
 		}
 	}

@@ -147,6 +147,13 @@ func (x *erasure) count(b *engine.Batch) {
 			b.Note(name, "the audit log has the IDs of the documents")
 		}
 	}
+	for _, view := range x.affectedViews() {
+		for c := range x.branchesOf(view) {
+			if view.grouped {
+				b.Note(c.Name, "it is a copy of groups that may include the person (drop the branch)")
+			}
+		}
+	}
 }
 
 func (x *erasure) erase(ctx context.Context) error {
@@ -219,7 +226,8 @@ func (x *erasure) replaceCurrent(ctx context.Context, hits []*hit) error {
 			}
 		}
 		if size == 1 && len(rejected) == len(hits) {
-			return api.Refuse(code, "%s: the collection's rules reject the erasure of a document, as does a reference that restricts deletes (select the referencing documents too)", rejected[0].Name)
+			return api.Refuse(code, "%s: the collection's rules reject the erasure of a document, as does a reference that restricts deletes "+
+				"(select the referencing documents too; on a standby, first erase on the primary)", rejected[0].Name)
 		}
 		hits = rejected
 	}

@@ -162,6 +162,33 @@ func (x *erasure) affectedViews() []affectedView {
 	return all[roots:]
 }
 
+// branchesOf returns the copies of a materialized view in branches, with their timestamps. They are ordinary collections.
+func (x *erasure) branchesOf(view affectedView) map[*placement.Collection]hlc.Timestamp {
+	all := map[*placement.Collection]hlc.Timestamp{}
+	for c := range x.view.Collections.All() {
+		var origin api.BranchOrigin
+		if p := c.Policy(api.PolicyBranch); p != nil && doc.Raw(p.Body).Decode(&origin) == nil &&
+			slices.Contains(origin.Collections, view.Name) && api.InDatabase(origin.Name, view.Name) == c.Name {
+			all[c] = hlc.Timestamp(origin.At)
+		}
+	}
+	return all
+}
+
+// addBranchedRows selects the rows that branches have copied from a view of erased versions. A group's row cannot be
+// computed again there.
+func (x *erasure) addBranchedRows(view affectedView, targets map[placement.CollectionID]*target) {
+	if view.grouped {
+		return
+	}
+	for c, at := range x.branchesOf(view) {
+		targets[c.ID] = &target{Collection: c, replace: deleteDocument, erasesID: x.erasesID, matches: func(v *fsm.Stored, _ hlc.Timestamp) bool {
+			h := x.erased[documentKey{view.root, v.ID}]
+			return h != nil && (h.current || at <= h.Through)
+		}}
+	}
+}
+
 // findCopies searches what the cluster has derived from the erased documents up to a timestamp.
 func (x *erasure) findCopies(ctx context.Context, cutoff hlc.Timestamp) ([]*hit, error) {
 	targets := map[placement.CollectionID]*target{}
@@ -198,6 +225,7 @@ func (x *erasure) findCopies(ctx context.Context, cutoff hlc.Timestamp) ([]*hit,
 		if state, ok := x.view.Collection(views.StateName(view.ID)); ok {
 			derived(state.ID, state, always, func(*fsm.Stored, bool) bool { return true })
 		}
+		x.addBranchedRows(view, targets)
 	}
 	isResult := func(v *fsm.Stored, _ hlc.Timestamp) bool {
 		return v.Time == 0 || x.times[v.Time] || x.isMentionedIn(v.Body)

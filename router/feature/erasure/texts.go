@@ -18,8 +18,8 @@ import (
 // An error may quote any value of a document. An erasure removes the stored errors that have an identifier, or name an
 // erased document: those of jobs and indexes in the catalog, and those of migrations, triggers, sinks and links.
 
-// errorField is the name under which records have an error.
-const errorField = "error"
+// errorField is the name under which records have an error. keptField has the ID of a document that a migration has skipped.
+const errorField, keptField = "error", "id"
 
 // quotes reports whether an error may have erased data. Unless collection is empty, the error is about that one, and
 // may name a document by its ID alone.
@@ -40,6 +40,10 @@ func (x *erasure) addErrorTexts(v *placement.View, targets map[placement.Collect
 		if c.Dropping() || !records && !strings.HasPrefix(c.Name, api.MigrationRecords) {
 			continue
 		}
+		fields := []string{errorField, keptField}
+		if records {
+			fields = fields[:1]
+		}
 		other := targets[c.ID] // it finds other copies there
 		isOther := func(v *fsm.Stored, superseded hlc.Timestamp) bool {
 			return other != nil && other.matches(v, superseded)
@@ -47,21 +51,21 @@ func (x *erasure) addErrorTexts(v *placement.View, targets map[placement.Collect
 		targets[c.ID] = &target{
 			Collection: c,
 			matches: func(v *fsm.Stored, superseded hlc.Timestamp) bool {
-				return isOther(v, superseded) || !x.withoutErrors(v.Body).Equal(v.Body)
+				return isOther(v, superseded) || !x.withoutErrors(v.Body, fields).Equal(v.Body)
 			},
 			replace: func(ctx context.Context, tx *session.Tx, collection string, d *api.Document) error {
 				if isOther(&fsm.Stored{ID: d.ID, Time: hlc.Timestamp(d.UpdatedAt), Body: d.Body}, 0) {
 					return other.replace(ctx, tx, collection, d)
 				}
-				_, err := tx.Write(ctx, collection, api.WriteItem{Op: api.OpPut, ID: d.ID, Body: x.withoutErrors(d.Body)})
+				_, err := tx.Write(ctx, collection, api.WriteItem{Op: api.OpPut, ID: d.ID, Body: x.withoutErrors(d.Body, fields)})
 				return err
 			},
 		}
 	}
 }
 
-// withoutErrors returns a record in which the errors that may have erased data are replaced.
-func (x *erasure) withoutErrors(v doc.Raw) (out doc.Raw) {
+// withoutErrors returns a record in which the texts of some fields are replaced if they may have erased data.
+func (x *erasure) withoutErrors(v doc.Raw, fields []string) (out doc.Raw) {
 	switch v.Kind() {
 	case doc.KindMap:
 		out = doc.AppendMapHead(nil, v.Len())
@@ -74,10 +78,10 @@ func (x *erasure) withoutErrors(v doc.Raw) (out doc.Raw) {
 		if v.Kind() == doc.KindMap {
 			out = doc.AppendText(out, it.Key())
 		}
-		if text, _ := it.Value().Str(); string(it.Key()) == errorField && x.quotes(text, "") {
+		if text, _ := it.Value().Str(); slices.Contains(fields, string(it.Key())) && x.quotes(text, "") {
 			out = doc.AppendString(out, placement.ErasedText)
 		} else {
-			out = append(out, x.withoutErrors(it.Value())...)
+			out = append(out, x.withoutErrors(it.Value(), fields)...)
 		}
 	}
 	return out
