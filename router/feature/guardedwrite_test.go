@@ -505,3 +505,17 @@ func TestReplacementDuringAnExpansion(t *testing.T) {
 		}
 	})
 }
+
+func TestReplacementOfAnExpandedObject(t *testing.T) {
+	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+		c.setRule("tasks", `{"hidden":["a.h","b.h"]}`)
+		c.setPolicy("tasks", api.PolicyExpansion, `{"migration":"m","forward":{"b":"$a"},"reverse":{"a":"$b"},"keep":"both"}`)
+		for _, body := range []string{`{"a":{"n":2}}`, `{"b":{"n":2}}`} {
+			c.store("d", `{"a":{"n":1,"h":1}}`)
+			_, err := c.write(c.ada, api.WriteItem{Op: api.OpPut, ID: "d", Body: c.value(body)})
+			if got := c.bodies("tasks", 0)["d"]; err != nil || strings.Count(got, `{"n":2,"h":1}`) != 2 {
+				t.Errorf("%s stores %s, %v", body, got, err)
+			}
+		}
+	})
+}

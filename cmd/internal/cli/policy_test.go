@@ -122,6 +122,6 @@ func TestPolicyWarnings(t *testing.T) {
 	r.run("collection drop tasks --yes")
 	r.says(r.exits(exit.NotFound, "policy get tasks"), "its name keeps an access policy")
 	r.says(r.exits(exit.Fault, `access why ada insert tasks --role member --document {"owner":"bob"}`), "the access policy does not allow")
-	r.run("collection create log --capped-documents 10")
+	r.run("collection create log --capped-size 1MiB")
 	r.says(r.run(`policy set log {"version":2,%s}`, rule), "does not limit the cap")
 }
