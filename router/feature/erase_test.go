@@ -184,7 +184,7 @@ func TestErasureEndsOlderTransactions(t *testing.T) {
 		defer c.runSinks(0)()
 		c.Put("n1", "items", "x", routertest.M{"by": "ada"})
 		c.Put("n1", "totals", "first", routertest.M{})
-		attempts, counted := 0, 0
+		attempts, counted, before := 0, 0, c.now()
 		err := c.admin.Transact(t.Context(), session.Options{Timeout: time.Minute}, func(tx *session.Tx) error {
 			attempts, counted = attempts+1, 0
 			for _, err := range tx.Scan(t.Context(), api.ScanRequest{Collection: "items", Prefix: "x"}, 0) {
@@ -193,7 +193,7 @@ func TestErasureEndsOlderTransactions(t *testing.T) {
 				}
 			}
 			if attempts == 1 {
-				c.submit(*c.erasure("e", api.EraseArgs{}, `"ada"`, "items:by"))
+				c.submit(*c.erasure("e", api.EraseArgs{IDs: api.EraseAllIDs}, `"ada"`, "items:by"))
 				c.await("e", api.JobSucceeded)
 			}
 			_, err := tx.Write(t.Context(), "totals", api.WriteItem{Op: api.OpPut, ID: "x", Body: routertest.Value(t, `{}`)})
@@ -201,6 +201,14 @@ func TestErasureEndsOlderTransactions(t *testing.T) {
 		})
 		if err != nil || counted != 0 {
 			t.Errorf("a transaction that has read %d erased documents has committed: %v", counted, err)
+		}
+
+		items, _ := c.Places.View().Collection("items")
+		part := api.TxnCollection{Name: "items", Number: uint32(items.ID), Ranges: []api.TxnRange{{Prefix: "x", At: before}}}
+		part.Writes = []api.WriteItem{{Op: api.OpPut, ID: "total", Body: routertest.Value(t, `{}`)}}
+		request := &api.CommitRequest{ID: c.RequestID(), Collections: []api.TxnCollection{part}}
+		if _, e := c.admin.Commit(t.Context(), request); e == nil || e.Code != api.CodeTxnConflict {
+			t.Errorf("a client's transaction that has scanned the erased document has committed: %v", e)
 		}
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

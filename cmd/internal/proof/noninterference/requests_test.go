@@ -173,6 +173,10 @@ func (x *trial) find() {
 	} else if x.oneIn(10) {
 		req.Limit, req.MaxBytes = 0, 900
 	}
+	if _, e := x.exchange(api.KindFind, new(req)); e != nil && e.Code == api.CodeQueryFailed && req.Hint == "" && req.Collection != "view" {
+		x.observe(e.Code)
+		req.Hint, req.RequireIndex = api.Natural, false // which document fails first depends on the plan, a listed channel
+	}
 	for range maxPages {
 		page := send[api.FindPage](x, api.KindFind, new(req))
 		if page == nil || len(page.Cursor) == 0 || req.Limit > 0 {

@@ -139,14 +139,18 @@ func (w *memberships) known() (oldest int, times []client.Timestamp) {
 }
 
 func (w *memberships) Client(s Session) Step {
-	step := func(ctx context.Context) error { return w.read(ctx, s) }
-	switch s.Number % 4 {
-	case 0:
-		step = func(ctx context.Context) error { return w.advance(ctx, s.DB) }
-	case 1:
-		step = w.follower()
-	case 2:
-		step = func(ctx context.Context) error { return w.write(ctx, s) }
+	step := func(ctx context.Context) error { return w.advance(ctx, s.DB) }
+	if s.Number%2 == 1 {
+		follow := w.follower()
+		step = func(ctx context.Context) error {
+			switch s.Rng.IntN(5) {
+			case 0:
+				return follow(ctx)
+			case 1, 2:
+				return w.write(ctx, s)
+			}
+			return w.read(ctx, s)
+		}
 	}
 	return func(ctx context.Context) history.Outcome {
 		if err := step(ctx); err != nil && !errors.Is(err, client.ErrTxConflict) && !errors.Is(err, client.ErrTxAborted) {
