@@ -20,7 +20,7 @@ type Value struct {
 func ByValue(f *query.Filter, x *index.Index, most int) (values []Value, ok bool) {
 	q := Question{Filter: f}
 	// Nothing is known of the documents here: some may have arrays.
-	ask, _, same := q.asks([]Index{{Index: x, Traits: index.Many}})
+	ask, _, same := asks(q.Filter, []Index{{Index: x, Traits: index.Many}})
 	if len(same) == 0 || same[0].otherOrder {
 		return nil, false
 	}

@@ -114,7 +114,7 @@ func (x *Index) ordinaryBounds(all []query.Ask, field int) ranges {
 
 // comparisons are those of a filter that an index can use.
 func (x *Index) comparisons(f *query.Filter) []query.Ask {
-	ask, _, same := (&Question{Filter: f}).asks([]Index{*x})
+	ask, _, same := asks(f, []Index{*x})
 	if len(same) == 0 {
 		return nil
 	}

@@ -40,8 +40,8 @@ func Register(name string, kind Kind) {
 
 // asks is what the filter asks, and the indexes that can serve it. One with another collation serves only
 // comparisons without strings. If it is partial, it may lack documents that match.
-func (q *Question) asks(indexes []Index) (ask query.Ask, whole bool, same []Index) {
-	order := q.Filter.Order()
+func asks(f *query.Filter, indexes []Index) (ask query.Ask, whole bool, same []Index) {
+	order := f.Order()
 	same = make([]Index, 0, len(indexes))
 	for _, x := range indexes {
 		x.otherOrder = !x.Order().Serves(order) && !x.IsOrder()
@@ -53,11 +53,11 @@ func (q *Question) asks(indexes []Index) (ask query.Ask, whole bool, same []Inde
 		}
 	}
 	if order == nil {
-		ask, whole = q.Filter.Ask()
+		ask, whole = f.Ask()
 		return ask, whole, same
 	}
 	if len(same) > 0 {
-		ask, whole = q.Filter.AskCollated()
+		ask, whole = f.AskCollated()
 		withoutPatterns(&ask)
 	}
 	return ask, whole, same

@@ -92,3 +92,34 @@ func TestMultikeyDecides(t *testing.T) {
 		t.Error("too few")
 	}
 }
+
+// An index decides the conditions by which access policies require scalars, unless it has met an array.
+func TestScalarConditions(t *testing.T) {
+	exact := 0
+	for n := range queries() {
+		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
+		path := r.of("a", "a.b", "a.0")
+		x, err := index.New(&api.IndexSpec{Version: index.Version2, Fields: []api.IndexField{{Path: path}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := trial{t: t, all: []indexed{{Index: Index{Index: x}}}}
+		for d := range 3 {
+			a := r.of(`1`, `1`, `2`, `{"b":1}`, `{"b":1}`, `{"0":1}`, `[1]`, `[]`, `[1,1]`, `[{"b":1}]`, `{"b":[1]}`, `[[1]]`)
+			c.docs = append(c.docs, raw(t, fmt.Sprintf(`{"a":%s,"c":%s}`, a, r.of("1", "[1]"))))
+			c.all[0].add(d, c.docs[d])
+		}
+		c.name = fmt.Sprintf(`{"$and":[{%q:1},{"$nor":[{%q:{"$type":"array"}},{%q:{"$type":"array"}}]}]}`, path, path, r.of("a", "a", "a.b", "c"))
+		if c.q.Filter, err = query.ParseFilter(raw(t, c.name), query.Options{}); err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range Plans(Question{Filter: c.q.Filter, Must: true, Bare: true}, []Index{c.all[0].Index}) {
+			if c.check(&p); p.Exact {
+				exact++
+			}
+		}
+	}
+	if queries() >= 1_000 && exact < 20 {
+		t.Errorf("only %d plans decide the filter", exact)
+	}
+}

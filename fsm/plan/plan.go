@@ -132,6 +132,7 @@ type reckoning struct {
 	indexes []Index     // that may be used
 	stats   []Index     // whose statistics count, as those of others do too
 	all     []query.Ask // what the filter asks; all of it holds
+	scalars []string    // paths that must lead to no array
 	whole   bool        // and nothing else is asked
 	docs    float64     // that a look at all documents meets
 	match   float64     // of them match, about
@@ -178,7 +179,9 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 	if q.Hint != "" {
 		r.indexes = slices.DeleteFunc(slices.Clone(indexes), func(x Index) bool { return x.Spec().Name != q.Hint })
 	}
-	ask, whole, same := q.asks(r.indexes)
+	var asked *query.Filter
+	asked, r.scalars = q.Filter.WithoutScalars()
+	ask, whole, same := asks(asked, r.indexes)
 	r.indexes, r.stats = same, same
 	if slices.ContainsFunc(same, hasOtherOrder) {
 		r.stats = slices.DeleteFunc(slices.Clone(same), hasOtherOrder)

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/index"
@@ -57,7 +58,15 @@ func (x *Index) byFields(all []query.Ask) (w Walk, ok bool) {
 
 // told reports whether the walk's keys tell all that the comparisons ask, if the index has whole
 // keys of single values.
-func (r *reckoning) told(w *Walk) bool { return w.told == len(r.all) }
+func (r *reckoning) told(w *Walk) bool {
+	unknown := func(path string) bool {
+		leadsThrough := func(f api.IndexField) bool {
+			return strings.HasPrefix(f.Path+".", path+".") && !slices.ContainsFunc(strings.Split(f.Path, "."), isPosition)
+		}
+		return !w.Index.whole() || !slices.ContainsFunc(w.Index.Spec().Fields, leadsThrough)
+	}
+	return w.told == len(r.all) && !slices.ContainsFunc(r.scalars, unknown)
+}
 
 // Narrows reports whether the walk can leave documents out.
 func (w *Walk) Narrows() bool {

@@ -33,7 +33,7 @@ func (n *node) paths(all []string) ([]string, bool) {
 			}
 		}
 		return all, true
-	case !sameForEqual[n.op]:
+	case !sameForEqual[n.op] && !n.testsForArray():
 		return nil, false
 	case n.path.kept == keptID && len(n.path.names) == 1:
 		return all, true
