@@ -41,7 +41,8 @@ func TestMembershipEndsOnEachProtocol(t *testing.T) {
 		t.Errorf("with unprotected memberships: %v; %v", read, write)
 	}
 	s.setPolicy("members", `{"version": 2, "roles": {}}`)
-	if d, err := ada.CheckAccess(ctx, client.AccessQuery{Operation: api.AccessRead, Collection: "items"}); err != nil || strings.Contains(fmt.Sprint(d.Rules), "[0,1]") {
+	why := client.AccessQuery{Operation: api.AccessRead, Collection: "items"}
+	if d, err := ada.CheckAccess(ctx, why); err != nil || strings.Contains(fmt.Sprint(d.Rules), "[0,1]") {
 		t.Errorf("access why shows memberships that the user may not read: %+v, %v", d, err)
 	}
 	before := s.admin.Now()

@@ -297,7 +297,8 @@ func (w *evaluatedWrite) violated(ctx context.Context, t *commit.Transaction, st
 // transaction returns an empty transaction for one attempt.
 func (w *evaluatedWrite) transaction() *commit.Transaction {
 	t := w.b.r.commits.NewTransaction(w.key.Partition, w.b.view.Epoch, hlc.Timestamp(w.item.RequestID.Time))
-	t.Request = &fsm.Request{ID: w.item.RequestID, KeepDoc: w.item.ReturnDoc && (len(w.hooks) > 0 || w.rules != nil || w.item.Op != api.OpPut && w.item.Op != api.OpInsert)}
+	computed := len(w.hooks) > 0 || w.rules != nil || w.item.Op != api.OpPut && w.item.Op != api.OpInsert
+	t.Request = &fsm.Request{ID: w.item.RequestID, KeepDoc: w.item.ReturnDoc && computed}
 	t.By = w.b.by()
 	return t
 }

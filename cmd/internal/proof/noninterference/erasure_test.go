@@ -44,7 +44,8 @@ func (p *personalData) add(d dice, n int) {
 		before := p.versions()
 		name := Value(p.t, fmt.Sprintf(`{"id": %d}`, n))
 		retry := &engine.OperationID{Session: name, Key: engine.SessionKey("", name), Number: 1}
-		st := engine.Statement{Collection: collection, Filter: Value(p.t, fmt.Sprintf(`{"_id": %q}`, id)), Update: Value(p.t, `{"$inc": {"n": 1}}`), Return: session.ReturnNew}
+		st := engine.Statement{Collection: collection, Return: session.ReturnNew}
+		st.Filter, st.Update = Value(p.t, fmt.Sprintf(`{"_id": %q}`, id)), Value(p.t, `{"$inc": {"n": 1}}`)
 		if results, err := p.session.Execute(p.t.Context(), engine.BatchOptions{Retry: retry}, []engine.Statement{st}); err != nil || results[0].Err != nil {
 			p.t.Fatal(results, err)
 		}
