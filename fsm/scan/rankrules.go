@@ -78,7 +78,7 @@ func searchVisible(ctx context.Context, s *Search, counter Counter) (*Result, er
 	}
 	visible := float64(s.Documents)
 	if len(scan.Walks) > 0 || scan.IDs > 0 {
-		visible = max(scan.Cost.Docs, float64(scan.IDs))
+		visible = max(scan.Cost.Keys, scan.Cost.Docs, float64(scan.IDs))
 	}
 	if float64(entries) > visible {
 		return nil, nil
