@@ -82,7 +82,6 @@ var (
 	simLinks        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestLinkSeeds$", seeds: "-linkseeds", seconds: 120}
 	simErase        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "erase"}, seconds: 60}
 	simPlugin       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "plugin"}, seconds: 120}
-	simMembers      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "members"}, seconds: 120}
 	nameProtection  = catcher{ring: "unit", pkg: "placement", run: "^TestNameKeepsItsProtection$", seconds: 10}
 	erasedScan      = catcher{ring: "unit", pkg: "router/feature", run: "^TestErasureEndsOlderTransactions$", seconds: 30}
 	simView         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "view"}, seconds: 120}
@@ -193,6 +192,10 @@ var (
 	migrationAgain  = catcher{ring: "unit", pkg: "router/feature", run: "^TestMigrationReceipt$", seconds: 30}
 	jobOvertaken    = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobIsOvertaken$", seconds: 30}
 	indexUse        = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestIndexIsUsedWhenComplete$", seconds: 10}
+
+	simMembers = catcher{
+		ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "members"}, seconds: 120,
+	}
 )
 
 // table is the proof. A row is one mistake; a mistake without a row fails.
