@@ -217,6 +217,9 @@ func (c *cluster) resolve(id placement.NodeID) (string, error) {
 // quick is timing for tests: far above a loopback round trip and an fsync.
 var quick = Timing{Heartbeat: 150 * time.Millisecond, Commit: 20 * time.Millisecond}
 
+// steady is for tests that need their leader to stay. With quick timing, a pause of the test's process deposes it.
+func steady(_ placement.NodeID, cfg *Config) { cfg.Timing.Heartbeat = 2 * time.Second }
+
 func newCluster(t testing.TB, nodes int, groups int, tweak func(placement.NodeID, *Config)) *cluster {
 	t.Helper()
 	c := &cluster{t: t, tweak: tweak, nodes: map[placement.NodeID]*testNode{}, addrs: map[placement.NodeID]string{}}

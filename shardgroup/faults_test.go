@@ -325,6 +325,7 @@ func TestDiskFull(t *testing.T) {
 	c := seeded(t, 3, 1, func(id placement.NodeID, cfg *Config) {
 		i := id[1] - '0'
 		free[i].Store(10 * reserve)
+		steady(id, cfg)
 		cfg.DiskReserve, cfg.SpaceInterval = reserve, 5*time.Millisecond
 		cfg.FreeSpace = func() (uint64, error) { return free[i].Load(), nil }
 	})
@@ -552,7 +553,10 @@ func TestDigestMismatchHalts(t *testing.T) {
 
 // Digests are compared without anybody asking.
 func TestDigestsAreCompared(t *testing.T) {
-	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.DigestEvery = 5 })
+	c := seeded(t, 3, 1, func(id placement.NodeID, cfg *Config) {
+		steady(id, cfg)
+		cfg.DigestEvery = 5
+	})
 	body := raw(t, map[string]any{"v": 1})
 	for i := range 20 {
 		c.must(1, write(api.OpPut, fmt.Sprintf("d%d", i), body))
@@ -937,7 +941,7 @@ func TestLeadsAgainBeforeTheTransferEnds(t *testing.T) {
 // Leadership that is offered again and again to a member that does not answer
 // does not keep the leader from being one later.
 func TestTransferToNobody(t *testing.T) {
-	c := seeded(t, 3, 1, nil)
+	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.Timing.Heartbeat = time.Second })
 	body := raw(t, map[string]any{"v": 1})
 	g := c.leadBy(1, "n1")
 	c.must(1, write(api.OpPut, "a", body))

@@ -206,7 +206,10 @@ func TestGrowAndShrink(t *testing.T) {
 // may take n3 for removed: it would throw away what n1 and n3 alone have.
 func TestRemovalUnderWay(t *testing.T) {
 	// A look at the disk's free space would let entries in again.
-	c := newCluster(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.SpaceInterval = time.Hour })
+	c := newCluster(t, 3, 1, func(id placement.NodeID, cfg *Config) {
+		steady(id, cfg)
+		cfg.SpaceInterval = time.Hour
+	})
 	l := c.leadBy(1, "n1")
 	c.must(1, own())
 	behind := func(yes bool, nodes ...placement.NodeID) {

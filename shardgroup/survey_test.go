@@ -165,13 +165,13 @@ func TestMarkShowsDifference(t *testing.T) {
 func TestLongSurvey(t *testing.T) {
 	usual := surveyUnasked
 	t.Cleanup(func() { surveyUnasked = usual }) // when the cluster is closed
-	surveyUnasked = 300 * time.Millisecond
+	surveyUnasked = time.Second
 	c := seeded(t, 1, 1, nil)
 	body := raw(t, map[string]any{"text": strings.Repeat("x", 64<<10)})
 	for i := range 16 {
 		c.must(1, write(api.OpPut, fmt.Sprint(i), body))
 	}
-	k := fsm.Mark{State: true, To: 100, RateKiB: 1 << 10}
+	k := fsm.Mark{State: true, To: 100, RateKiB: 300}
 	id, index := c.mark(1, k)
 	began := time.Now()
 	_, err := c.leader(1).Findings(ctxFor(t, 50*time.Millisecond), id, index)
