@@ -116,24 +116,25 @@ func (m *Machine) occupied(v *view, c placement.CollectionID, partitions []place
 // sampledPartitions is how many partitions IDAfter reads.
 const sampledPartitions = 12
 
-func (s *snapshot) IDAfter(in int, after string, reverse bool, docs, bytes int) (next string, err error) {
+func (s *snapshot) IDAfter(in int, after string, reverse bool, docs, bytes int) (next string, before int, err error) {
 	scan, err := s.scan(in)
 	if err != nil {
-		return "", err
+		return "", 0, err
 	}
 	s.skipEmpty(scan)
 	all := len(scan.Partitions)
 	scan.After, scan.Reverse, scan.Partitions = after, reverse, scan.Partitions[:min(all, sampledPartitions)]
 	weight := max(1, all/sampledPartitions) // how many documents a sampled one stands for
 	err = s.reader.Documents(scan, func(id string, row mvcc.Row) bool {
-		if docs <= 0 || bytes <= 0 {
+		if before >= docs || bytes <= 0 {
 			next = id
+			return false
 		}
-		docs -= weight
+		before += weight
 		bytes -= weight * len(row.Body)
-		return next == ""
+		return true
 	})
-	return next, err
+	return next, before, err
 }
 
 func (s *snapshot) Unordered(in int, after, before string, fn func(d *api.Document) (more bool)) error {

@@ -52,7 +52,7 @@ func (j *Joint) ByPartition(int, string, string, func(placement.PartitionID, *ap
 func (j *Joint) Unordered(int, string, string, func(*api.Document) bool) error { return ErrJointScan }
 
 // IDAfter is rejected.
-func (j *Joint) IDAfter(int, string, bool, int, int) (string, error) { return "", ErrJointScan }
+func (j *Joint) IDAfter(int, string, bool, int, int) (string, int, error) { return "", 0, ErrJointScan }
 
 // InColumns says no, as each Glance does.
 func (j *Joint) InColumns(int) (bool, error) { return false, nil }

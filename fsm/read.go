@@ -151,7 +151,8 @@ type Snapshot interface {
 	Unordered(in int, after, before string, fn func(d *api.Document) (more bool)) error
 	// IDAfter estimates, from a sample of the partitions, the ID at which Iterate would be after so many documents
 	// or bytes of them, both above 0. At least one document precedes it. It is empty if the sample ends before.
-	IDAfter(in int, after string, reverse bool, docs, bytes int) (string, error)
+	// before is about how many documents precede it.
+	IDAfter(in int, after string, reverse bool, docs, bytes int) (id string, before int, err error)
 	// InColumns says that ByPartition finds all of one of the ranges in memory.
 	InColumns(in int) (bool, error)
 	// Count counts the documents of one of the ranges. Of a whole collection,

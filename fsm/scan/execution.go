@@ -26,7 +26,7 @@ type Storage interface {
 	Iterate(in int, after string, reverse bool, fn func(api.Document) (more bool)) error
 	ByPartition(in int, after, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) error
 	Unordered(in int, after, before string, fn func(*api.Document) (more bool)) error
-	IDAfter(in int, after string, reverse bool, docs, bytes int) (string, error)
+	IDAfter(in int, after string, reverse bool, docs, bytes int) (id string, before int, err error)
 	InColumns(in int) (bool, error)
 	Indexes(in int) (indexes []plan.Index, docs uint64, err error)
 	Plans() *plan.Cache

@@ -48,9 +48,12 @@ func (x *execution) scanWindows(ctx context.Context, ids idRange, reverse bool) 
 		}
 		size, bytes := x.nextWindow()
 		window := ids
-		next, err := x.storage.IDAfter(0, ids.start(reverse), reverse, size, bytes)
+		next, expected, err := x.storage.IDAfter(0, ids.start(reverse), reverse, size, bytes)
 		if err != nil {
 			return ids, false, err
+		}
+		if next != "" && expected < len(x.q.In.Partitions) && expected < size && x.filter.All() {
+			return ids, false, nil // few large documents fill the response, and the sample is too coarse for them
 		}
 		rest = idRange{}
 		if ids.has(next) {
