@@ -195,6 +195,8 @@ func (s *State) rejectLinkedPolicy(c *SetPolicy) *Result {
 		return s.Links.rejectWriters(c.Collection, "a unique index")
 	case c.Change.Kind == api.PolicyStreams:
 		return s.Links.rejectWriters(c.Collection, "the order of a stream")
+	case c.Change.Kind == api.PolicyCascades && len(c.Change.Body) > 0: // it is set first, and a link would copy it
+		return s.Links.rejectWriters(c.Collection, "a reference")
 	case c.Change.Kind != api.PolicyReferences:
 		return nil
 	}

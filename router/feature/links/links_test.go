@@ -436,6 +436,8 @@ func TestRejections(t *testing.T) {
 		us.fails(us.transact(`items/b {"key":2}`), api.CodeWriteRejected, "cluster eu owns it")
 		for _, each := range c {
 			each.fails(each.alter(uniqueIndex("free", "key")), api.CodeLinkRejected, "owner")
+			checked := api.PolicyChange{Kind: api.PolicyCascades, Body: routertest.Value(t, `{"checked":["parent"]}`)}
+			each.fails(each.alter(api.AlterRequest{Name: "free", Action: api.AlterSetPolicy, Policy: checked}), api.CodeLinkRejected, "a reference")
 		}
 
 		us.do(api.LinksRequest{Action: api.LinksPause, Name: "eu"})
