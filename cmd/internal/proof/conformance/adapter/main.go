@@ -47,7 +47,7 @@ type request struct {
 	Skip, Limit                int
 	At                         uint64 `json:",string"`
 	IfVersion, ExpectedVersion *uint64
-	Unique                     bool
+	Unique, Stale              bool
 	From                       int64
 	Writes, Steps              []request
 	Events                     []event

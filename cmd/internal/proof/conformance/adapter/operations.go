@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"strconv"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -78,6 +79,7 @@ func (q *request) readOptions() (opts []client.ReadOption) {
 	add(q.Projection != nil, client.Projection(doc.Raw(q.Projection)))
 	add(q.Skip != 0, client.Skip(q.Skip))
 	add(q.Limit != 0, client.Limit(q.Limit))
+	add(q.Stale, client.Stale(time.Minute))
 	return opts
 }
 
