@@ -519,3 +519,34 @@ func TestReplacementOfAnExpandedObject(t *testing.T) {
 		}
 	})
 }
+
+// A write to the new shape of a document that the backfill has not reached starts from the converted document.
+func TestWriteBeforeTheBackfill(t *testing.T) {
+	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+		c.setRule("tasks", `{"hidden":["a.h","b.h"]}`)
+		writes := []struct {
+			op         api.WriteOp
+			body, want string
+		}{
+			{api.OpUpdate, `{"$set":{"b.n":2}}`, `{"n":2,"m":1,"h":1}`},
+			{api.OpUpdate, `{"$inc":{"b.m":2}}`, `{"n":1,"m":3,"h":1}`},
+			{api.OpUpdate, `{"$set":{"b":{"n":2}}}`, `{"n":2,"h":1}`},
+			{api.OpPut, `{"b":{"n":2}}`, `{"n":2,"h":1}`},
+		}
+		paths := c.paths()
+		for path := range paths {
+			for _, w := range writes {
+				c.store(path+w.body, `{"a":{"n":1,"m":1,"h":1}}`)
+			}
+		}
+		c.setPolicy("tasks", api.PolicyExpansion, `{"migration":"m","forward":{"b":"$a"},"reverse":{"a":"$b"},"keep":"both"}`)
+		for path, write := range paths {
+			for _, w := range writes {
+				err := write(api.WriteItem{Op: w.op, ID: path + w.body, Body: c.value(w.body)})
+				if got := c.bodies("tasks", 0)[path+w.body]; err != nil || strings.Count(got, w.want) != 2 {
+					t.Errorf("%s: %s stores %s, %v", path, w.body, got, err)
+				}
+			}
+		}
+	})
+}

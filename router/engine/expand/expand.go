@@ -153,6 +153,11 @@ func (x *Expansion) Pending(body doc.Raw) bool {
 	return !marked && (x.old.in(body) || x.new.in(body))
 }
 
+// PrecedesBackfill reports whether a write adds the new shape to a document that has only the old one.
+func (x *Expansion) PrecedesBackfill(stored, next doc.Raw) bool {
+	return x.Keep == api.KeepBoth && x.new.in(next) && !x.new.in(stored) && x.Pending(stored)
+}
+
 // Sync returns the body to store for a write, without a marker. stored is nil for an insert. Writing a
 // pending document unchanged converts it.
 func (x *Expansion) Sync(ctx context.Context, id string, stored, next doc.Raw) (doc.Raw, error) {

@@ -3,6 +3,7 @@ package hook
 import (
 	"bytes"
 	"context"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -57,31 +58,40 @@ func (e *Evaluation) Run(ctx context.Context) (r Result, err error) {
 	guard := e.Rules.Guard(e.ID, e.Old, uint64(e.Now))
 	next := guard.Visible
 	derivers, derived := e.derivers(), false
+	// advance makes the next evaluation see a body with its derived fields as if it were stored, unless a rule would reject it.
+	advance := func(body doc.Raw) error {
+		stored := e.Old
+		body, rejection, err := e.derive(ctx, derivers, guard, body)
+		if err == nil && rejection == nil && guard.Admit(body) == nil {
+			stored.Body = body
+			guard, derived = e.Rules.Guard(e.ID, stored, uint64(e.Now)), true
+			next.Body = guard.Visible.Body
+		}
+		return err
+	}
 	for i, item := range e.Items {
 		if e.Applying != nil {
 			e.Applying(item, next.Body != nil)
 		}
 		r.Body, r.Refused, err = router.Evaluate(ctx, item, &next, e.Now, e.Limits)
+		if r.Refused == nil && err == nil && e.precedes(derivers, guard, next.Body, r.Body) {
+			if err = advance(guard.Stored()); err == nil {
+				r.Body, r.Refused, err = router.Evaluate(ctx, item, &next, e.Now, e.Limits)
+			}
+		}
 		if r.Refused != nil || err != nil {
 			return r, err
 		}
 		next.Body = r.Body
 		next.Version = guard.Visible.Version + 1
-		if i == len(e.Items)-1 || len(derivers) == 0 || next.Body == nil {
+		if i == len(e.Items)-1 || len(derivers) == 0 || next.Body == nil || mutant.On(mutant.DerivesOnlyLast) {
 			continue
 		}
-		// The next item sees this result as if it were stored, unless a rule would reject it.
-		stored := e.Old
-		body, rejection := guard.Merge(next.Body, e.Limits.MaxBytes)
-		if rejection == nil {
-			stored.Body, rejection, err = e.derive(ctx, derivers, guard, body)
+		if body, rejection := guard.Merge(next.Body, e.Limits.MaxBytes); rejection == nil {
+			err = advance(body)
 		}
 		if err != nil {
 			return r, err
-		}
-		if rejection == nil && guard.Admit(stored.Body) == nil {
-			guard, derived = e.Rules.Guard(e.ID, stored, uint64(e.Now)), true
-			next.Body = guard.Visible.Body
 		}
 	}
 	if e.Deleted != nil {
@@ -127,11 +137,18 @@ func (e *Evaluation) Run(ctx context.Context) (r Result, err error) {
 // derivers returns the hooks that run between the items.
 func (e *Evaluation) derivers() (all Chain) {
 	for _, h := range e.Hooks {
-		if _, ok := h.(Deriver); ok && len(e.Items) > 1 && !mutant.On(mutant.DerivesOnlyLast) {
+		if _, ok := h.(Deriver); ok {
 			all = append(all, h)
 		}
 	}
 	return all
+}
+
+// precedes reports whether an item has turned the stored document, which it saw as before, into one that a Deriver is not ready for.
+func (e *Evaluation) precedes(derivers Chain, guard access.Guard, before, after doc.Raw) bool {
+	return slices.ContainsFunc(derivers, func(h Hook) bool {
+		return h.(Deriver).Precedes(e.Collection, guard.Stored(), after) && bytes.Equal(before, guard.Visible.Body)
+	})
 }
 
 func (e *Evaluation) derive(ctx context.Context, derivers Chain, guard access.Guard, next doc.Raw) (doc.Raw, *api.Error, error) {

@@ -43,7 +43,11 @@ type Precheck interface {
 
 // Deriver is a Hook that computes fields, which the later operations of a transaction on the document must see.
 // Before runs after each of them, and a rejection counts only after the last.
-type Deriver interface{ Derives() }
+type Deriver interface {
+	// Precedes reports whether an operation writes fields that the hook has yet to compute for the stored body.
+	// Before then runs on that body, and the operation is evaluated again on the result.
+	Precedes(coll *placement.Collection, stored, next doc.Raw) bool
+}
 
 // Change is the write of one document. The operations of a transaction on one document are one Change.
 type Change struct {

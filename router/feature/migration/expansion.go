@@ -36,7 +36,10 @@ func (expansionHook) Applies(c *placement.Collection) bool {
 	return c.Policy(api.PolicyExpansion) != nil
 }
 
-func (expansionHook) Derives() {}
+func (h expansionHook) Precedes(c *placement.Collection, stored, next doc.Raw) bool {
+	x, err := h.cache.Get(c) // Before reports the error
+	return err == nil && !h.marks && x.PrecedesBackfill(stored, next)
+}
 
 func (expansionHook) Sees(o hook.Origin) bool { return o != hook.Restore }
 
