@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/certs"
 )
 
 // The procedures of this file need a connection to each of two clusters, as an administrator.
@@ -23,6 +24,8 @@ const linkPoll = 50 * time.Millisecond
 // it gets one for the link, with a random password and a role that may only replicate. The link uses TLS
 // and trusts the CA as the connection to source does. Its addresses are those that the source's nodes
 // advertise, unless spec.Source has some.
+//
+// If spec.Source has a client certificate that names a user of the source, the link logs in as that user instead.
 //
 // Repeating the call for an equal link updates its addresses and replaces its user.
 func (db *DB) LinkFrom(ctx context.Context, source *DB, name string, spec LinkSpec) error {
@@ -113,11 +116,18 @@ func linkUserPrefix(target, name string) string {
 }
 
 // createLinkUser creates a user and a role of one name, and puts the credentials into spec. A cluster without
-// users needs none.
+// users needs none, nor does a link whose certificate names a user.
 func (db *DB) createLinkUser(ctx context.Context, name string, spec *LinkSpec) error {
 	users, _, err := db.Users(ctx)
 	if err != nil || len(users) == 0 {
 		return err
+	}
+	store, err := certs.Presenting("", spec.Source.Cert, spec.Source.Key)
+	if err != nil {
+		return refused(api.CodeBadRequest, "link", "", "", "%v", err)
+	}
+	if certified := store.Own().Client; slices.ContainsFunc(users, func(u User) bool { return u.Name == certified }) {
+		return nil
 	}
 	role := Role{Name: name, Grants: []Grant{{Rights: api.RightReplicate, On: "*"}}}
 	if !spec.All {
@@ -188,7 +198,9 @@ func (db *DB) awaitLink(ctx context.Context, name, source string, until Timestam
 type SwitchoverOptions struct {
 	// Addresses are those at which the former primary reaches this cluster. Empty: what its nodes advertise.
 	Addresses []string
-	// IgnoreWarnings proceeds although the link reports data that it does not replicate.
+	// Cert and Key are the client certificate that the former primary presents to this cluster, and its key, in PEM.
+	Cert, Key string
+	// IgnoreWarnings proceeds although the link reports data that it does not replicate, and compares no documents.
 	IgnoreWarnings bool
 }
 
@@ -196,9 +208,15 @@ type SwitchoverOptions struct {
 // acknowledged write is lost. For about one lag, both clusters reject writes. After an interruption, repeat it.
 func (db *DB) Switchover(ctx context.Context, primary *DB, name string, o SwitchoverOptions) error {
 	// Whatever can be known to fail must do so while the primary still accepts writes.
+	if _, err := certs.Presenting("", o.Cert, o.Key); err != nil {
+		return refused(api.CodeBadRequest, "switchover", "", "", "%v", err)
+	}
 	link, err := db.AwaitLink(ctx, primary, name)
 	if err == nil {
 		err = checkStandby(link, o)
+	}
+	if err == nil && !o.IgnoreWarnings {
+		err = db.compareWithPrimary(ctx, name)
 	}
 	if err != nil {
 		return err
@@ -228,9 +246,27 @@ func (db *DB) Switchover(ctx context.Context, primary *DB, name string, o Switch
 	}
 	reverse := link.Spec
 	reverse.SourceName, reverse.TargetName = reverse.TargetName, reverse.SourceName
-	reverse.Source = LinkSource{Addresses: o.Addresses}
+	reverse.Source = LinkSource{Addresses: o.Addresses, Cert: o.Cert, Key: o.Key}
 	if err := primary.LinkFrom(ctx, db, name, reverse); err != nil {
 		return fmt.Errorf("the standby is now the primary, but the former primary may not follow it (repeat the switchover): %w", err)
+	}
+	return nil
+}
+
+// compareWithPrimary returns an error if a standby has other documents than its primary.
+func (db *DB) compareWithPrimary(ctx context.Context, name string) error {
+	status, err := db.Links(ctx)
+	if err != nil || !status.Standby { // an interrupted switchover has promoted it
+		return err
+	}
+	for page, err := range db.VerifyLink(ctx, name) {
+		if err != nil {
+			return err
+		}
+		if len(page.Differences) > 0 {
+			const advice = "idb link verify lists them; --ignore-warnings proceeds"
+			return refused(api.CodeLinkRejected, "switchover", "", "", "the standby of link %s has other documents than its primary (%s)", name, advice)
+		}
 	}
 	return nil
 }

@@ -73,6 +73,12 @@ func (l *Link) Settings(name string) (api.LinkCollection, bool) {
 	return api.LinkCollection{Name: name}, l.Spec.All && !isSystem(name)
 }
 
+// HasSeveralWriters reports whether both clusters of the link may write a collection.
+func (l *Link) HasSeveralWriters(name string) bool {
+	c, covered := l.Settings(name)
+	return covered && l.Exists() && c.Owner == "" && !l.Spec.Standby
+}
+
 func isSystem(name string) bool { return strings.HasPrefix(name, "system.") }
 
 // IsLinkCollection reports whether links keep their records in a collection. Those have copies of any
@@ -105,17 +111,24 @@ func (l *Links) isReplica(c *Collection) bool {
 func (l *Links) rejectWriters(name, constraint string) *Result {
 	for i := range l.All {
 		link := &l.All[i]
-		if c, covered := link.Settings(name); constraint != "" && covered && link.Exists() && c.Owner == "" && !link.Spec.Standby {
+		if constraint != "" && link.HasSeveralWriters(name) {
 			return refuse(api.CodeLinkRejected, "%s: %s cannot hold while link %s lets several clusters write the collection (give the collection an owner in the link)", name, constraint, link.Name)
 		}
 	}
 	return nil
 }
 
+const (
+	collatedIDs = "the uniqueness of IDs under a default collation"
+	sizeLimit   = "the limit of a capped collection"
+)
+
 // constraintOf names a constraint of a collection that spans documents, or returns "".
 func (s *State) constraintOf(c *Collection) string {
 	unique := slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.Spec.Unique && !x.Dropped && x.Failed == "" })
 	switch {
+	case unique && c.Policy(api.PolicyCollation) != nil:
+		return collatedIDs
 	case unique || len(c.Options.Unique) > 0:
 		return "a unique index"
 	case len(c.references)+len(s.Collections.Referrers(c.Name)) > 0:
@@ -137,6 +150,12 @@ func (s *State) rejectForLinks(c *Command) *Result {
 		}
 	case c.CreateCollection != nil && len(c.CreateCollection.Options.Unique) > 0:
 		return s.Links.rejectWriters(c.CreateCollection.Name, "a unique index")
+	case c.CreateCollection != nil && c.CreateCollection.Options.Capped() && s.Level >= Level5:
+		return s.Links.rejectWriters(c.CreateCollection.Name, sizeLimit)
+	case c.SetOptions != nil && c.SetOptions.Options.Capped() && s.Level >= Level5:
+		if have := s.Collections.named(c.SetOptions.Collection); have != nil && !have.Options.Capped() {
+			return s.Links.rejectWriters(have.Name, sizeLimit)
+		}
 	case c.CreateIndex != nil && c.CreateIndex.Spec.Unique:
 		return s.Links.rejectWriters(c.CreateIndex.Collection, "a unique index")
 	case c.SetPolicy != nil:
@@ -190,9 +209,14 @@ func (s *State) rejectLinkedUndrop(u *Undrop) *Result {
 }
 
 func (s *State) rejectLinkedPolicy(c *SetPolicy) *Result {
+	collates := c.Change.Kind == api.PolicyCollation || slices.ContainsFunc(c.Also, func(p api.PolicyChange) bool { return p.Kind == api.PolicyCollation })
 	switch {
 	case c.Create && len(c.Options.Unique) > 0:
 		return s.Links.rejectWriters(c.Collection, "a unique index")
+	case c.Create && c.Options.Capped() && s.Level >= Level5:
+		return s.Links.rejectWriters(c.Collection, sizeLimit)
+	case collates && s.Level >= Level5: // its index follows in a change of its own
+		return s.Links.rejectWriters(c.Collection, collatedIDs)
 	case c.Change.Kind == api.PolicyStreams:
 		return s.Links.rejectWriters(c.Collection, "the order of a stream")
 	case c.Change.Kind == api.PolicyCascades && len(c.Change.Body) > 0: // it is set first, and a link would copy it
@@ -251,7 +275,11 @@ func (c *SetLinks) fields(f *codec) {
 }
 
 func (c *SetLinks) traits() traits {
-	return traits{kind: kindSetLinks, version: accessVersion, level: Level4, request: &c.Request, grows: true}
+	level := Level4
+	if slices.ContainsFunc(c.Links.All, func(l Link) bool { return l.Spec.Source.Cert != "" }) {
+		level = Level5
+	}
+	return traits{kind: kindSetLinks, version: accessVersion, level: level, request: &c.Request, grows: true}
 }
 
 func (c *SetLinks) describe(*State) (action, collection, detail string) {

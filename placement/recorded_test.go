@@ -23,6 +23,10 @@ func fill(v reflect.Value, rng *rand.Rand) {
 	}
 	switch {
 	case v.Type() == reflect.TypeFor[api.UserQuotas](): // 0.3.0 has none
+	case v.Type() == reflect.TypeFor[api.LinkSource]():
+		for i := range 6 { // 0.3.0 has no client certificate
+			fill(v.Field(i), rng)
+		}
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
 			if v.Field(i).CanSet() {

@@ -4972,7 +4972,14 @@ func (m *LinkPeer) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *LinkSource) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 6)
+	n := 6
+	switch {
+	case len(m.Key) != 0:
+		n = 8
+	case len(m.Cert) != 0:
+		n = 7
+	}
+	dst = appendArray(dst, n)
 	dst = appendArray(dst, len(m.Addresses))
 	for i := range m.Addresses {
 		dst = msgp.AppendString(dst, m.Addresses[i])
@@ -4982,6 +4989,14 @@ func (m *LinkSource) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendBool(dst, m.TLS)
 	dst = msgp.AppendString(dst, m.CA)
 	dst = msgp.AppendString(dst, m.ServerName)
+	if n == 6 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.Cert)
+	if n == 7 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.Key)
 	return dst
 }
 
@@ -5004,6 +5019,8 @@ func (m *LinkSource) decode(r *reader) {
 	m.TLS = r.bool()
 	m.CA = strings.Clone(r.string())
 	m.ServerName = strings.Clone(r.string())
+	m.Cert = strings.Clone(r.string())
+	m.Key = strings.Clone(r.string())
 	r.close(outer)
 }
 

@@ -73,7 +73,7 @@ type LinkSpec struct {
 	MaxAbsenceSeconds uint32 `json:"maxAbsenceSeconds"`
 }
 
-// LinkSource says how to connect to the source. No response has the password.
+// LinkSource says how to connect to the source. No response has the password or the key.
 type LinkSource struct {
 	Addresses  []string
 	User       string // needs the replicate permission
@@ -81,6 +81,9 @@ type LinkSource struct {
 	TLS        bool
 	CA         string // PEM certificates that replace the system's
 	ServerName string // empty: the host of the address
+	// Cert and Key are a client certificate and its key, in PEM. They need TLS and cluster level 5.
+	Cert string `wire:"optional"`
+	Key  string `wire:"optional"`
 }
 
 // LinkCollection has the settings of one linked collection.
@@ -215,7 +218,7 @@ type PullReply struct {
 	Batch       []byte // a PullBatch, compressed with zstd; empty: no changes
 	Position    PullPosition
 	Resync      bool   // the target was away for too long, and a snapshot begins
-	Through     uint64 // with this batch the target has all writes up to this timestamp; 0: unknown
+	Through     uint64 // with this batch the target has all writes up to this timestamp; for PullOpen: the present; 0: unknown
 	LagMillis   uint64 // the age of the batch's oldest change
 	// Catalog is the version of the source's catalog. Definitions and Warnings are sent if it has changed.
 	Catalog     uint64

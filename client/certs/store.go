@@ -67,6 +67,20 @@ func Trusting(pem string) (*Store, error) {
 	return s, nil
 }
 
+// Presenting is Trusting with a client certificate and its key, both in PEM. Empty: none.
+func Presenting(ca, cert, key string) (*Store, error) {
+	s, err := Trusting(ca)
+	if err != nil || cert == "" && key == "" {
+		return s, err
+	}
+	own, err := tls.X509KeyPair([]byte(cert), []byte(key))
+	if err != nil {
+		return nil, fmt.Errorf("the client certificate and its key: %w", plain(err))
+	}
+	s.now.own = append(s.now.own, own)
+	return s, nil
+}
+
 // Own is whom this party's certificate names.
 func (s *Store) Own() Identity {
 	if own := s.content().own; len(own) > 0 {

@@ -201,6 +201,60 @@ func TestLinkErrorsNameTheirCause(t *testing.T) {
 	}
 }
 
+func TestLinkWithClientCertificates(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	primary, standby := startDevProcess(t, "--secure"), startDevProcess(t, "--secure")
+	issue := func(p *devProcess, side string) []string {
+		must(t, p.SetRole(ctx, client.Role{Name: "replica", Grants: []client.Grant{{Rights: api.RightReplicate, On: "*"}}}))
+		must(t, p.CreateUser(ctx, "replica", "a password that no link knows", "replica"))
+		dir := filepath.Join(p.dir, "certs")
+		if out, err := idb(t, "cert", "client", "replica", "--dir", dir).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return []string{"--" + side + "-cert", filepath.Join(dir, "replica.pem"), "--" + side + "-key", filepath.Join(dir, "replica.key")}
+	}
+	forPrimary, forStandby := issue(primary, "target"), issue(standby, "source")
+	create := []string{"link", "create", "dr", "--source", primary.url, "--standby", "--wait", "1m"}
+	standby.says(t, 2, "need each other", slices.Concat(create, forPrimary[:2])...)
+	standby.says(t, 2, "does not match", slices.Concat(create, forPrimary[:3], forStandby[3:])...)
+	standby.says(t, 2, "needs --two-way", slices.Concat(create, forStandby)...)
+	primary.says(t, 0, "", "put", "items", "a", "{}")
+	standby.says(t, 0, "created link dr", slices.Concat(create, forPrimary)...)
+	standby.says(t, 0, `"_id":"a"`, "get", "items", "a")
+
+	standby.says(t, 0, "now the primary", slices.Concat([]string{"link", "switchover", "dr", "--source", primary.url}, forStandby)...)
+	standby.says(t, 0, "", "put", "items", "b", "{}")
+	_, err := primary.AwaitLink(ctx, standby.DB, "dr")
+	must(t, err)
+	primary.says(t, 0, `"_id":"b"`, "get", "items", "b")
+	for _, p := range []*devProcess{primary, standby} {
+		if users, _, err := p.Users(ctx); err != nil || len(users) != 2 {
+			t.Errorf("a link has got a user of its own: %v, %v", users, err)
+		}
+	}
+
+	standby.says(t, 0, "", "cert", "revoke", forStandby[1])
+	eventually(t, "the link to fail", time.Minute, func() bool {
+		link, err := primary.Link(ctx, "dr")
+		return err == nil && link.State == api.LinkFailing
+	})
+}
+
+func TestSwitchoverComparesFirst(t *testing.T) {
+	t.Parallel()
+	primary, standby := startDevProcess(t), startDevProcess(t)
+	primary.says(t, 0, "", "put", "items", "a", "{}")
+	standby.says(t, 0, "", "put", "items", "own", "{}")
+	standby.says(t, 0, "", "link", "create", "dr", "--source", primary.url, "--standby")
+	switchover := []string{"link", "switchover", "dr", "--source", primary.url}
+	standby.says(t, 5, "other documents than its primary", switchover...)
+	primary.says(t, 0, "", "put", "items", "b", "{}")
+	standby.says(t, 0, "now the primary", append(switchover, "--ignore-warnings")...)
+	standby.says(t, 0, "", "put", "items", "c", "{}")
+	standby.says(t, 0, "now the primary", switchover...) // as after an interruption
+}
+
 func TestLinkOperations(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -220,7 +274,9 @@ func TestLinkOperations(t *testing.T) {
 	us.says(t, 1, `^compared 4 documents: 3 differences\n.*"changed","kind":"different"}\n.*"deleted","kind":"missing"}\n.*"added","kind":"extra"}\n$`, "link", "verify", "l")
 	us.serves(t, "GET", "v1/links/l/differences", "", `^200 {"compared":3,.*"id":"deleted","kind":"missing"}],"cursor"`)
 
-	eu.says(t, 0, "", "link", "create", "l", "--source", us.url, "--source-addr", toUS, "--max-absence", "4s", "--wait", "1m")
+	eu.says(t, 0, "parked 1 change", "link", "create", "l", "--source", us.url, "--source-addr", toUS, "--max-absence", "4s", "--wait", "1m")
+	eu.says(t, 0, `"id":"deleted".*before this link existed`, "link", "parked", "l")
+	eu.says(t, 0, "^$", "link", "parked", "l", "--retry")
 	writing, stop := context.WithCancel(ctx)
 	var writers sync.WaitGroup
 	for i, p := range []*devProcess{eu, us} {

@@ -34,6 +34,16 @@ func (c Clock) Includes(o Clock) bool {
 	return true
 }
 
+// shares reports whether both have the same write of some cluster.
+func (c Clock) shares(o Clock) bool {
+	for cluster, time := range o {
+		if c[cluster] == time {
+			return true
+		}
+	}
+	return false
+}
+
 // Join returns a new clock that covers what c or o covers.
 func (c Clock) Join(o Clock) Clock {
 	joined := make(Clock, len(c))

@@ -20,13 +20,15 @@
 //
 //   - Among different values, that of a preferred cluster wins, then the later
 //     timestamp, then the greater cluster ID. Timestamps only choose the winner:
-//     the others are conflicts. Equal values are no conflict.
+//     the others are conflicts. Equal values conflict only if they may be the results
+//     of two additions: numbers, arrays, and objects that are one value.
 //   - Objects are merged by field. An array is one value, unless it is a set. An
 //     object and a scalar at one path compete as whole values.
 //   - A delete wins against changes of the document that it deleted, and the
 //     removal of a field against changes of that field. The changed value is a
 //     conflict, and is not merged into a document that was created again.
 //     An insert that the delete had not seen survives.
+//   - The delete of an expired document loses against every write, without a conflict.
 //   - Fields are sorted if they are sorted in every version. Otherwise they have the
 //     winner's order, followed by those that only other versions have.
 //   - A counter adds up the differences that each cluster made, from zero for a

@@ -50,6 +50,7 @@ func losers(conflicts []Conflict) string {
 //
 //	a BODY        cluster a writes; later steps have later timestamps
 //	a had BODY    it had the document before the link
+//	a expires     it deletes the document, which has expired
 //	a < b         it receives the state of b
 //	rules RULES   the rules change
 func play(t testing.TB, script string) State {
@@ -62,6 +63,8 @@ func play(t testing.TB, script string) State {
 			rules = mustRules(t, rest)
 		} else if from, ok := strings.CutPrefix(rest, "< "); ok {
 			states[cluster], _ = states[cluster].Join(states[from])
+		} else if rest == "expires" {
+			states[cluster], _ = states[cluster].Record(rules, Write{Dot: Dot{cluster, uint64(i + 1)}, Expired: true})
 		} else {
 			body, existing := strings.CutPrefix(rest, "had ")
 			states[cluster], _ = states[cluster].Record(rules, Write{Dot: Dot{cluster, uint64(i + 1)}, Body: parse(t, body), Existing: existing})
@@ -81,7 +84,19 @@ func play(t testing.TB, script string) State {
 var examples = []struct{ name, script, body, losers string }{
 	{"different fields", `a {"x":1,"y":1}; b < a; a {"x":2,"y":1}; b {"x":1,"y":3}`, `{"x":2,"y":3}`, ``},
 	{"same field", `a {"x":1}; b < a; a {"x":2}; b {"x":3}`, `{"x":3}`, `a:x=2`},
-	{"equal values", `a {"x":1}; b < a; a {"x":2}; b {"x":2}`, `{"x":2}`, ``},
+	{"equal values", `a {"x":"p"}; b < a; a {"x":"q"}; b {"x":"q"}`, `{"x":"q"}`, ``},
+	{"equal increments", `a {"x":1}; b < a; a {"x":2}; b {"x":2}`, `{"x":2}`, `a:x=2`},
+	{"equal decrements to zero", `a {"x":1}; b < a; a {"x":0}; b {"x":0}`, `{"x":0}`, `a:x=0`},
+	{"equal upserts", `a {"x":1}; b {"x":1}`, `{"x":1}`, `a:x=1`},
+	{"equal pushes", `a {"l":[]}; b < a; a {"l":[1]}; b {"l":[1]}`, `{"l":[1]}`, `a:l=[1]`},
+	{"equal increments under lww", `rules lww; a {"x":1}; b < a; a {"x":2}; b {"x":2}`, `{"x":2}`, `a:={"x":2}`},
+	{"equal defaults", `a {}; b < a; a {"l":[],"x":0}; b {"l":[],"x":0}`, `{"l":[],"x":0}`, ``},
+	{"equal copies from before the link", `a had {"x":1}; b had {"x":1}; a {"x":1,"y":"p"}`, `{"x":1,"y":"p"}`, ``},
+	{"equal increments of such copies", `a had {"x":1}; b had {"x":1}; a {"x":2}; b {"x":2}`, `{"x":2}`, `a:x=2`},
+	{"expiry against renewal", `a {"t":1,"x":1}; b < a; a {"t":2,"x":1}; b expires`, `{"t":2,"x":1}`, ``},
+	{"expiry after renewal", `a {"t":1}; b < a; a {"t":2}; b expires; b < a; b expires`, `deleted`, ``},
+	{"two expiries", `a {"t":1}; b < a; a expires; b expires`, `deleted`, ``},
+	{"delete after a lost expiry", `a {"t":1}; b < a; a {"t":2}; b expires; b < a; b deleted; a {"t":3}`, `deleted`, `a:={"t":3}`},
 	{"one of two equal values is overwritten", `a {"x":1}; b {"x":1}; c < a; c < b; c {"x":1,"y":1}; b {"x":2}`, `{"x":2,"y":1}`, `a:x=1`},
 	{"nested fields", `a {"o":{"x":1}}; b < a; a {"o":{"x":1,"z":2}}; b {"o":{"x":1,"y":3}}`, `{"o":{"x":1,"y":3,"z":2}}`, ``},
 	{"object against scalar", `a {"o":{"x":1,"y":1}}; b < a; a {"o":5}; b {"o":{"x":2,"y":1}}`, `{"o":{"x":2,"y":1}}`, `a:o=5`},
@@ -138,6 +153,16 @@ func TestCausalityIgnoresTimestamps(t *testing.T) {
 	}
 	if _, changed := s.Record(Rules{}, Write{Dot: Dot{"fast", 1000}, Body: parse(t, `{"x":1}`)}); changed {
 		t.Error("a write was recorded twice")
+	}
+}
+
+func TestCompact(t *testing.T) {
+	for _, e := range examples {
+		s := play(t, e.script)
+		compact, err := Decode(s.Compact().Append(nil))
+		if joined, _ := s.Join(compact); err != nil || !compact.Body().Equal(s.Body()) || !same(joined, compact) {
+			t.Errorf("%s: %s is compacted to %s, and joined with that %s: %v", e.name, show(s.Body()), show(compact.Body()), show(joined.Body()), err)
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/mutant"
 )
 
 // candidate is what a version has at one path. The node is nil if it has nothing.
@@ -118,6 +119,8 @@ func (m *merger) combine(path []string, contenders []candidate) (*node, []candid
 	}
 
 	switch result.kind {
+	case kindRegister:
+		losers = append(losers, repeated(merged)...)
 	case kindObject, kindSet:
 		m.mergeChildren(path, &result, merged)
 	case kindCounter:
@@ -141,6 +144,35 @@ func (m *merger) combine(path []string, contenders []candidate) (*node, []candid
 		}
 	}
 	return &result, losers
+}
+
+// repeated returns those of some equal values that the first one may not account for. Two clusters that add the
+// same to a number or an array have equal results, and keeping one loses an addition.
+func repeated(equal []candidate) (losers []candidate) {
+	var seen Clock
+	for _, c := range equal {
+		if !c.mayBeAddition() || mutant.On(mutant.LinkEqualUnlisted) {
+			continue
+		}
+		if seen != nil && !seen.shares(c.changed) {
+			losers = append(losers, c)
+		}
+		seen = seen.Join(c.changed)
+	}
+	return losers
+}
+
+// mayBeAddition reports whether an increment or a push may have resulted in a value. Bodies do not tell.
+func (c candidate) mayBeAddition() bool {
+	if copied := c.version.root.created; copied[beforeLink] != 0 && copied.Includes(c.changed) {
+		return false
+	}
+	isNew := c.created.Includes(c.changed)
+	if kind := c.value.Kind(); kind == doc.KindArray || kind == doc.KindMap {
+		return !isNew || c.value.Len() > 0
+	}
+	number := exact(c.value)
+	return number != nil && (!isNew || number.Sign() != 0)
 }
 
 // mergesWith reports whether the result of n's rule accounts for o too.

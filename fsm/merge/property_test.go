@@ -134,7 +134,13 @@ func TestJoinIsASemilattice(t *testing.T) {
 			w := newWorld(t, all[i])
 			w.run(func(cluster string) {
 				value := rapid.SampledFrom(values).Draw(t, "value")
-				switch action := rapid.IntRange(0, 12).Draw(t, "action"); {
+				switch action := rapid.IntRange(0, 14).Draw(t, "action"); {
+				case action == 14:
+					w.keep(cluster, w.states[cluster].Compact())
+				case action == 13:
+					w.now++
+					s, _ := w.states[cluster].Record(w.rules, Write{Dot: Dot{cluster, w.now + w.skew[cluster]}, Expired: true})
+					w.keep(cluster, s)
 				case action == 12:
 					w.rules = rapid.SampledFrom(all).Draw(t, "rules")
 				case action > 8 && (value == nil || value.Kind() == doc.KindMap):
@@ -242,6 +248,9 @@ func TestCountersAndSetsKeepEveryChange(t *testing.T) {
 		w := newWorld(t, rules)
 		var want document
 		w.run(func(cluster string) {
+			if rapid.Bool().Draw(t, "compacts") {
+				w.keep(cluster, w.states[cluster].Compact())
+			}
 			d, delta := read(w.states[cluster]), rapid.Int64Range(-50, 50).Filter(func(n int64) bool { return n != 0 }).Draw(t, "delta")
 			d.N, want.N = d.N+delta, want.N+delta
 			d.High, want.High = max(d.High, delta), max(want.High, delta)
@@ -257,6 +266,26 @@ func TestCountersAndSetsKeepEveryChange(t *testing.T) {
 		slices.Sort(got.S)
 		if got.N != want.N || got.High != want.High || !slices.Equal(got.S, want.S) || len(w.listed) > 0 {
 			t.Fatalf("got %+v with losers %q, want %+v", got, losers(w.listed), want)
+		}
+	})
+}
+
+// Without the rule counter, concurrent increments cannot add up. Then a conflict must say so.
+func TestLostIncrementIsListed(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		w := newWorld(t, Rules{})
+		count := func(s State) int64 {
+			value, _ := doc.Field(s.Body(), "n")
+			n, _ := value.Int()
+			return n
+		}
+		increments := int64(0)
+		w.run(func(cluster string) {
+			increments++
+			w.set(cluster, "n", doc.AppendInt(nil, count(w.states[cluster])+1))
+		})
+		if got := count(w.result()); got != increments && len(w.listed) == 0 {
+			t.Fatalf("%d increments give %d, and no conflict", increments, got)
 		}
 	})
 }

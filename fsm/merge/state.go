@@ -13,6 +13,9 @@ import (
 // also applies to the copies that have not arrived yet.
 const beforeLink = "\x00existing"
 
+// expiry is another such entry. In a delete, it has the delete's own timestamp if the document had expired.
+const expiry = "\x00expiry"
+
 // State is the replicated state of a document. It is immutable, and shares memory
 // with the bodies and encodings from which it was made. The zero value is the state
 // of a document that was never written.
@@ -47,6 +50,8 @@ func (v *version) supersedes(o *version) bool {
 	return !o.clock.Includes(v.clock) || bytes.Compare(v.encoded, o.encoded) < 0
 }
 
+func (v *version) isExpiry() bool { return v.root == nil && v.clock[expiry] == v.dot.Time }
+
 func (v *version) equal(o *version) bool { return bytes.Equal(v.encoded, o.encoded) }
 
 // newState merges those of the versions that none of the others supersedes.
@@ -60,9 +65,11 @@ func newState(versions ...*version) State {
 	}
 	slices.SortFunc(s.versions, func(a, b *version) int { return bytes.Compare(a.encoded, b.encoded) })
 
-	roots := make([]candidate, len(s.versions))
-	for i, v := range s.versions {
-		roots[i] = candidate{v, v.root}
+	var roots []candidate
+	for _, v := range s.versions {
+		if !v.isExpiry() { // it yields to every concurrent write
+			roots = append(roots, candidate{v, v.root})
+		}
 	}
 	var m merger
 	s.root = m.merge(nil, roots)
@@ -86,6 +93,7 @@ func (s State) Body() doc.Raw {
 func (s State) Clock() Clock {
 	clock := s.fullClock()
 	delete(clock, beforeLink)
+	delete(clock, expiry)
 	return clock
 }
 
@@ -116,6 +124,8 @@ type Write struct {
 	// Existing says that the cluster had this body before the link. It applies to
 	// the zero State only.
 	Existing bool
+	// Expired says that a delete is that of an expired document.
+	Expired bool
 }
 
 // Record returns the state after a local write that replaced s.Body(), and whether
@@ -127,6 +137,9 @@ func (s State) Record(rules Rules, w Write) (State, bool) {
 	}
 	clock[w.Cluster] = w.Time
 	if len(w.Body) == 0 {
+		if w.Expired {
+			clock[expiry] = w.Time
+		}
 		return newState(newVersion(w.Dot, clock, nil)), true
 	}
 	r := recorder{write: w, dots: Clock{w.Cluster: w.Time}, existing: w.Existing && s.IsZero()}
@@ -143,6 +156,32 @@ func (s State) Record(rules Rules, w Write) (State, bool) {
 func (s State) Join(o State) (State, bool) {
 	joined := newState(slices.Concat(s.versions, o.versions)...)
 	return joined, !slices.EqualFunc(s.versions, joined.versions, (*version).equal) || mutant.On(mutant.LinkEcho)
+}
+
+// Compact returns a state of one version that has the same document, and supersedes all versions of s. The values
+// that have lost leave the state, as in a write. Clusters that compact equal states get equal results.
+func (s State) Compact() State {
+	if len(s.versions) < 2 {
+		return s
+	}
+	dots := Clock{}
+	for _, v := range s.versions {
+		if !v.isExpiry() {
+			dots[v.dot.Cluster] = v.dot.Time
+		}
+	}
+	if len(dots) == 0 {
+		return s
+	}
+	return newState(newVersion(dots.latest(), s.fullClock(), s.root))
+}
+
+// Deletion returns the write of a state that consists of one delete, which is no expiry.
+func (s State) Deletion() (Dot, bool) {
+	if len(s.versions) != 1 || s.root != nil || s.versions[0].isExpiry() {
+		return Dot{}, false
+	}
+	return s.versions[0].dot, true
 }
 
 // Collectable reports whether the state is a tombstone that may be removed. Stable

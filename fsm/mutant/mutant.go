@@ -438,5 +438,9 @@ const (
 const (
 	LinkEcho           Name = "link-echo"            // a change that a cluster already has is stored and forwarded again
 	LinkTombstoneEarly Name = "link-tombstone-early" // a tombstone is collected before every peer has passed it
+	LinkEqualUnlisted  Name = "link-equal-unlisted"  // of two concurrent increments with equal results, one is lost without a conflict
+	LinkExpiryWins     Name = "link-expiry-wins"     // the expiry of a stale copy deletes a renewed document
+	LinkReordered      Name = "link-reordered"       // a target divides a backlog inside one commit of the source's capture
+	LinkUnconfirmed    Name = "link-unconfirmed"     // deletes from before a link are applied without confirmation
 	LinkDuplicate      Name = "link-duplicate"       // increments that arrive twice are counted twice
 )

@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +14,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
@@ -26,6 +30,12 @@ func (a *app) linkCommand() *cli.Command {
 	}
 	targetAddr := func() cli.Flag {
 		return &cli.StringFlag{Name: "target-addr", Usage: "`HOST:PORT,...` of this cluster, for the source", DefaultText: "as advertised"}
+	}
+	certificate := func(side, presenter string) cli.Flag {
+		return &cli.StringFlag{Name: side + "-cert", Usage: "`FILE` with the client certificate that " + presenter + " presents"}
+	}
+	key := func(side string) cli.Flag {
+		return &cli.StringFlag{Name: side + "-key", Usage: "`FILE` with the key of --" + side + "-cert"}
 	}
 	return &cli.Command{
 		Name: "link", Category: documents,
@@ -55,6 +65,7 @@ A rule is merge, lww or prefer:CLUSTER; for a field also counter, set, min or ma
 				&cli.StringFlag{Name: "max-absence", Usage: "`DURATION` without contact before a resynchronization", Value: "7d"},
 				&cli.StringFlag{Name: "source-addr", Usage: "`HOST:PORT,...` of the source, for this cluster", DefaultText: "as advertised"},
 				targetAddr(),
+				certificate("target", "this cluster"), key("target"), certificate("source", "the source"), key("source"),
 				&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the initial copy; exit with 7 on timeout", DefaultText: "no wait"}),
 			command("list", "", "list the links, with their state and lag",
 				"Lists the links whose target is this cluster.", "-o json", a.onDB(a.linkList), outputFlag("table")),
@@ -74,10 +85,11 @@ A rule is merge, lww or prefer:CLUSTER; for a field also counter, set, min or ma
 				`Compares the linked documents by digests, while both clusters accept writes. Prints one line
 of JSON for each document that is missing here, extra or different; the exit code is then 1.`, "shop", a.onStream(a.linkVerify)),
 			command("switchover", "NAME", "exchange the roles of this standby and its primary",
-				`Makes the primary read-only, waits for its last write, promotes this cluster, and makes the
-former primary its standby. No acknowledged write is lost. If it is interrupted, run it again.`,
-				"dr --source 10.1.0.1:7400", a.linkSwitchover, source(), targetAddr(),
-				&cli.BoolFlag{Name: "ignore-warnings", Usage: "proceed although the link does not replicate everything"}),
+				`Compares the documents of both, makes the primary read-only, waits for its last write, promotes
+this cluster, and makes the former primary its standby. No acknowledged write is lost. If it is
+interrupted, run it again.`,
+				"dr --source 10.1.0.1:7400", a.linkSwitchover, source(), targetAddr(), certificate("source", "the former primary"), key("source"),
+				&cli.BoolFlag{Name: "ignore-warnings", Usage: "proceed although the link does not replicate everything, and compare nothing"}),
 			command("promote", "", "make this standby writable at once",
 				"Use it when the primary is lost. Writes that have not arrived are missing until it returns.", "", a.onDB(a.linkPromote)),
 			command("demote", "", "make this cluster read-only",
@@ -123,6 +135,25 @@ func splitAddresses(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
+// linkCertificate reads the client certificate of the source or the target, and its key.
+func linkCertificate(c *cli.Context, side string) (cert, key string, err error) {
+	if c.IsSet(side+"-cert") != c.IsSet(side+"-key") {
+		return "", "", exit.Usagef("%s: --%s-cert and --%[2]s-key need each other", c.Command.HelpName, side)
+	}
+	if !c.IsSet(side + "-cert") {
+		return "", "", nil
+	}
+	certPEM, certErr := os.ReadFile(c.String(side + "-cert"))
+	keyPEM, keyErr := os.ReadFile(c.String(side + "-key"))
+	if err = cmp.Or(certErr, keyErr); err == nil {
+		_, err = tls.X509KeyPair(certPEM, keyPEM)
+	}
+	if err != nil {
+		return "", "", exit.Usagef("%s: --%s-cert and --%[2]s-key: %v", c.Command.HelpName, side, err)
+	}
+	return string(certPEM), string(keyPEM), nil
+}
+
 // linkSpec reads the definition of a link from the command line.
 func linkSpec(c *cli.Context) (client.LinkSpec, error) {
 	names := c.Args().Tail()
@@ -139,6 +170,8 @@ func linkSpec(c *cli.Context) (client.LinkSpec, error) {
 		return spec, exit.Usagef("%s: --standby and --two-way are mutually exclusive", c.Command.HelpName)
 	case c.IsSet("target-addr") && !c.Bool("two-way"):
 		return spec, exit.Usagef("%s: --target-addr needs --two-way", c.Command.HelpName)
+	case c.IsSet("source-cert") && !c.Bool("two-way"):
+		return spec, exit.Usagef("%s: --source-cert needs --two-way", c.Command.HelpName)
 	}
 	spec.MaxAbsenceSeconds = uint32(min(absence/time.Second, 1<<31))
 	for _, name := range names {
@@ -185,6 +218,13 @@ func (a *app) linkCreate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if spec.Source.Cert, spec.Source.Key, err = linkCertificate(c, "target"); err != nil {
+		return err
+	}
+	reverse := client.LinkSource{Addresses: splitAddresses(c.String("target-addr"))}
+	if reverse.Cert, reverse.Key, err = linkCertificate(c, "source"); err != nil {
+		return err
+	}
 	name := c.Args().First()
 	return a.withBoth(c, time.Minute, func(ctx context.Context, db, source *client.DB) error {
 		if err := db.LinkFrom(ctx, source, name, spec); err != nil {
@@ -192,7 +232,7 @@ func (a *app) linkCreate(c *cli.Context) error {
 		}
 		if c.Bool("two-way") {
 			spec.SourceName, spec.TargetName = spec.TargetName, spec.SourceName
-			spec.Source.Addresses = splitAddresses(c.String("target-addr"))
+			spec.Source = reverse
 			if err := source.LinkFrom(ctx, db, name, spec); err != nil {
 				return exit.With(exit.Incomplete, fmt.Errorf("link %s exists in one direction only (repeat the command): %w", name, err))
 			}
@@ -203,12 +243,21 @@ func (a *app) linkCreate(c *cli.Context) error {
 		}
 		ctx, cancel := context.WithTimeout(c.Context, c.Duration("wait"))
 		defer cancel()
-		_, err := db.AwaitLink(ctx, source, name)
+		err := a.awaitLink(ctx, db, source, name)
 		if err == nil && c.Bool("two-way") {
-			_, err = source.AwaitLink(ctx, db, name)
+			err = a.awaitLink(ctx, source, db, name)
 		}
 		return err
 	})
+}
+
+// awaitLink waits for the first copy, and says if the target has not applied all of it.
+func (a *app) awaitLink(ctx context.Context, target, source *client.DB, name string) error {
+	link, err := target.AwaitLink(ctx, source, name)
+	if err == nil && link.Parked > 0 {
+		a.say("cluster %s has parked %s (run idb link parked %s there)", link.Spec.TargetName, display.Plural(int(link.Parked), "change"), name)
+	}
+	return err
 }
 
 func (a *app) linkDrop(c *cli.Context) error {
@@ -223,8 +272,11 @@ func (a *app) linkDrop(c *cli.Context) error {
 	})
 }
 
-func (a *app) linkSwitchover(c *cli.Context) error {
+func (a *app) linkSwitchover(c *cli.Context) (err error) {
 	o := client.SwitchoverOptions{Addresses: splitAddresses(c.String("target-addr")), IgnoreWarnings: c.Bool("ignore-warnings")}
+	if o.Cert, o.Key, err = linkCertificate(c, "source"); err != nil {
+		return err
+	}
 	return a.withBoth(c, 5*time.Minute, func(ctx context.Context, db, source *client.DB) error {
 		err := db.Switchover(ctx, source, c.Args().First(), o)
 		return a.sayDone(err, "this cluster is now the primary, and the other one is its standby")

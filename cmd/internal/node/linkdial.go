@@ -52,7 +52,7 @@ func (n *Node) dialSourceNode(ctx context.Context, source *api.LinkSource, addr 
 	}
 	dial := certs.Dialer(func(ctx context.Context, _ string) (net.Conn, error) { return plain(ctx, addr) })
 	if source.TLS {
-		store, err := certs.Trusting(source.CA)
+		store, err := certs.Presenting(source.CA, source.Cert, source.Key)
 		if err != nil {
 			return nil, err
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -142,8 +143,8 @@ func (s *Service) create(ctx context.Context, v *placement.View, req *api.LinksR
 	if err := checkLink(s.view(), &link); err != nil {
 		return err
 	}
-	if len(link.Spec.Source.Addresses) == 0 {
-		return api.Refuse(api.CodeBadRequest, "link %s: the source has no address", link.Name)
+	if err := checkSource(v, &link); err != nil {
+		return err
 	}
 	conn, err := s.dial(ctx, &link.Spec.Source)
 	if err != nil {
@@ -170,6 +171,9 @@ func (s *Service) create(ctx context.Context, v *placement.View, req *api.LinksR
 		return err
 	}
 	if err := call(api.PullOpen); err != nil {
+		return err
+	}
+	if err := s.noteOpened(ctx, &link, reply.Through); err != nil {
 		return err
 	}
 	_, err = s.add(ctx, link, false)
@@ -267,6 +271,7 @@ func (s *Service) release(ctx context.Context, self string, link *placement.Link
 		_ = s.changeLease(ctx, link, 0, 0)
 		return
 	}
+	_ = s.deleteRecords(ctx, openedID(link))
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
 	if conn, err := s.dial(ctx, &link.Spec.Source); err == nil {
@@ -290,11 +295,31 @@ func (s *Service) promote(ctx context.Context, v *placement.View) error {
 			_, err := tx.Write(ctx, api.MigrationRecords, unverified)
 			return err
 		})
+		if err == nil {
+			err = s.passSourceTime(ctx, v)
+		}
 		if err != nil {
 			return err
 		}
 	}
 	return s.setStandby(ctx, "promote cluster", false)
+}
+
+// passSourceTime gives all later writes greater timestamps than those that have arrived from a primary, whose
+// clock may be ahead. The positions of events are timestamps.
+func (s *Service) passSourceTime(ctx context.Context, v *placement.View) error {
+	p, _, err := s.loadProgress(ctx)
+	if err != nil {
+		return err
+	}
+	for i := range v.Links.All {
+		if link := &v.Links.All[i]; link.Spec.Standby && !link.Outgoing {
+			pull := p.Pulls[linkPrefix(link)]
+			s.e.Opts.Clock.Observe(hlc.Timestamp(max(pull.Applied, pull.Position.Time)))
+		}
+	}
+	_, err = s.snapshot(ctx) // every shard group closes this node's time
+	return err
 }
 
 func (s *Service) setStandby(ctx context.Context, action string, standby bool) error {

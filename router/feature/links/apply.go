@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -41,7 +42,8 @@ func (p *puller) apply(ctx context.Context, all []transaction, finish func(*batc
 	for i := range all {
 		docs += len(all[i].changes)
 	}
-	if len(all) <= 1 || docs <= batchDocs {
+	cut, keepsOrder := divide(all)
+	if !keepsOrder || docs <= batchDocs {
 		err := p.applyTogether(ctx, all, finish)
 		if !isRejection(err) || len(all) == 0 || len(all) == 1 && all[0].parkFor != "" && docs == 1 {
 			return err
@@ -50,10 +52,31 @@ func (p *puller) apply(ctx context.Context, all []transaction, finish func(*batc
 			return p.apply(ctx, afterRejection(all[0], err), finish)
 		}
 	}
-	if err := p.apply(ctx, all[:len(all)/2], func(*batch) {}); err != nil {
+	if err := p.apply(ctx, all[:cut], func(*batch) {}); err != nil {
 		return err
 	}
-	return p.apply(ctx, all[len(all)/2:], finish)
+	return p.apply(ctx, all[cut:], finish)
+}
+
+// divide returns where to divide some transactions, and whether the first part is then a prefix of the source's
+// writes. Inside one commit of the source it is not: transactions that share a document have become one.
+func divide(all []transaction) (cut int, keepsOrder bool) {
+	middle := len(all) / 2
+	beginsCommit := func(i int) bool {
+		if i < 1 || i >= len(all) {
+			return false
+		}
+		commit := all[i].changes[0].Transaction >> commitShift
+		return commit == 0 || commit != all[i-1].changes[0].Transaction>>commitShift || mutant.On(mutant.LinkReordered)
+	}
+	for distance := range middle + 1 {
+		for _, i := range []int{middle - distance, middle + distance} {
+			if beginsCommit(i) {
+				return i, true
+			}
+		}
+	}
+	return middle, false
 }
 
 // afterRejection marks a transaction for parking, or splits it if it is too large for a commit.
@@ -224,10 +247,13 @@ func (p *puller) joinChange(b *batch, c *change, g *group) (bool, error) {
 	}
 	before := e.state
 	joined, changed := before.Join(c.state)
+	if before.Body() != nil && joined.Body() == nil && p.needsConfirmation(c) {
+		return false, errUnconfirmed
+	}
 	if changed {
 		b.change(c.Key, g)
-		if e.Oversize || !b.setState(e, joined) {
-			return false, api.Refuse(api.CodeDocumentTooLarge, "%s: the document is too large for a link", subject)
+		if e.Oversize || !b.setState(e, joined) && !b.setState(e, joined.Compact()) {
+			return false, api.Refuse(api.CodeDocumentTooLarge, "%s: the document is too large for a link (make it smaller, and retry)", subject)
 		}
 		e.Collection, e.ID, e.At, e.remove = c.Collection, []byte(c.Document), 0, false
 		for _, conflict := range joined.ConflictsSince(before) {

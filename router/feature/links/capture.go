@@ -6,7 +6,10 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/merge"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/feed"
@@ -123,10 +126,15 @@ func (r *runner) cover(ctx context.Context) error {
 	}
 	old, wanted := r.progress.Coverage, coverageOf(r.links)
 	added := coverage{All: wanted.All && !old.All, Names: slices.DeleteFunc(slices.Clone(wanted.Names), old.has)}
-	if !added.isEmpty() && !old.isEmpty() {
-		if err := r.captureThrough(ctx, at); err != nil {
-			return err
-		}
+	switch {
+	case old.isEmpty():
+	case added.isEmpty(): // if the history is lost, the deletes that a scan finds must precede a new link
+		_, err = r.captureStep(ctx)
+	default:
+		err = r.captureThrough(ctx, at)
+	}
+	if err != nil {
+		return err
 	}
 	b := r.newBatch()
 	b.progress.Version, b.progress.Coverage = r.links.Version, wanted
@@ -227,6 +235,7 @@ func (b *batch) record(key, collection, id string, write merge.Write, at uint64,
 		return
 	}
 	write.Cluster, write.Name = r.cluster, r.links.Name
+	write.Expired = write.Body == nil && r.hasExpired(collection, id, e.state.Body(), at)
 	state, changed := e.state.Record(r.rulesOf(collection), write)
 	if !changed && !e.Oversize {
 		return
@@ -240,6 +249,23 @@ func (b *batch) record(key, collection, id string, write merge.Write, at uint64,
 		b.progress.Oversize--
 	}
 	e.Oversize = oversize
+}
+
+// hasExpired reports whether a TTL index would delete a document at a timestamp. The feed does not say what has.
+func (r *runner) hasExpired(collection, id string, body doc.Raw, at uint64) bool {
+	v := r.view()
+	c, exists := v.Collection(collection)
+	if !exists || body == nil || v.Level < placement.Level5 || mutant.On(mutant.LinkExpiryWins) {
+		return false
+	}
+	return slices.ContainsFunc(c.Indexes, func(x placement.Index) bool {
+		if !x.Spec.Expires {
+			return false
+		}
+		keys, err := index.New(&x.Spec)
+		lifetime := time.Duration(x.Spec.ExpireAfter) * time.Second
+		return err == nil && keys.Expired(id, body, hlc.Timestamp(at).Time().Add(-lifetime))
+	})
 }
 
 // rulesOf returns the merge rules of a collection. All links that state any have the same.

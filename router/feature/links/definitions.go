@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
@@ -24,6 +25,7 @@ const (
 
 // describe returns the definitions that follow a link, and what the link does not replicate.
 func describe(rules definition.Rules, v *placement.View, link *placement.Link) (all []api.Descriptor, warnings []string) {
+	var ordered []string
 	for c := range v.Collections.Prefixed("") {
 		if _, covered := link.Settings(c.Name); !covered {
 			continue
@@ -39,7 +41,13 @@ func describe(rules definition.Rules, v *placement.View, link *placement.Link) (
 				warnings = append(warnings, c.Name+": "+omitted)
 			}
 		}
+		if c.Options.InsertionOrder() && !link.Spec.Standby {
+			ordered = append(ordered, c.Name)
+		}
 		all = append(all, d)
+	}
+	if len(ordered) > 0 {
+		warnings = append(warnings, "the insertion order is not replicated, also that of a capped collection: "+strings.Join(ordered, ", "))
 	}
 	for _, view := range v.Views {
 		if _, covered := link.Settings(view.Name); covered && !link.Spec.NoDefinitions {
@@ -122,6 +130,21 @@ func (p *puller) warnings() []string {
 func (f *follower) hasSchemaOfSource(c *placement.Collection) bool {
 	own, d := c.Policy(api.PolicySchema), f.source[c.Name]
 	return own != nil && d != nil && bytes.Equal(own.Body, definition.PolicyBody(d, api.PolicySchema))
+}
+
+// hasOnlyIndexesOfSource reports whether the source has each unique index and constraint of a collection.
+func (p *puller) hasOnlyIndexesOfSource(name string) bool {
+	c, exists := p.view().Collection(name)
+	if !exists {
+		return true
+	}
+	source := cmp.Or(p.followed[name], new(api.Descriptor))
+	isOwn := func(x api.IndexInfo) bool {
+		theirs := definition.IndexNamed(source, x.Spec.Name)
+		return x.Spec.Unique && (theirs == nil || !definition.Equal(&theirs.Spec, &x.Spec))
+	}
+	sameFields := api.CollectionOptions{Unique: c.Options.Unique}.Equal(api.CollectionOptions{Unique: source.Collection.Options.Unique})
+	return sameFields && !slices.ContainsFunc(c.IndexInfos(), isOwn)
 }
 
 func (p *puller) receiveDefinitions(ctx context.Context, reply *api.PullReply) error {

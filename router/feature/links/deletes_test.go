@@ -1,7 +1,9 @@
 package links
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/reference"
@@ -129,5 +131,94 @@ func TestLinkingAgainWithTombstonesOfTheCopy(t *testing.T) {
 		w.settle()
 		eu.has("items", `a {}`, `b {}`)
 		us.has("items", `a {}`, `b {}`)
+	})
+}
+
+func TestDeletesWithoutALink(t *testing.T) {
+	for name, losesHistory := range map[string]bool{"in the history": false, "found by a scan": true} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+				eu, us := c[0], c[1]
+				spec := items(api.LinkCollection{})
+				eu.write(`items/a {}`, `items/b {}`, `items/c {}`)
+				twoWay(eu, us, spec)
+				w.settle()
+				us.do(api.LinksRequest{Action: api.LinksDrop, Name: "eu"})
+				eu.do(api.LinksRequest{Action: api.LinksDrop, Name: "us"})
+				time.Sleep(time.Second) // the jobs end
+				us.write(`items/a`, `items/new {}`)
+				if collection, _ := us.view().Collection("items"); losesHistory {
+					us.Forget(collection.ID)
+				}
+				twoWay(eu, us, spec)
+				us.write(`items/b`)
+				eu.pullFrom(us, spec) // as for a new password
+				w.settle()
+				eu.must(eu.alter(api.AlterRequest{Name: "other", Action: api.AlterCreate}))
+				us.must(us.alter(api.AlterRequest{Name: "items", Action: api.AlterCreateIndex, Index: api.IndexInfo{Spec: routertest.By("n")}}))
+				time.Sleep(time.Minute) // the link retries by itself after a change of definitions
+				eu.has("items", `a {}`, `c {}`, `new {}`)
+				parked := eu.do(api.LinksRequest{Action: api.LinksParked, Name: "us"}).Parked
+				if len(parked) != 1 || !strings.Contains(parked[0].Reason, "before this link existed") {
+					t.Errorf("parked: %+v", parked)
+				}
+
+				eu.do(api.LinksRequest{Action: api.LinksRetry, Name: "us"})
+				w.settle()
+				eu.has("items", `c {}`, `new {}`)
+				us.has("items", `c {}`, `new {}`)
+			})
+		})
+	}
+}
+
+// A user who has deleted from a copy by mistake drops it, and gets the documents again.
+func TestDecliningDeletesWithoutALink(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		spec := items(api.LinkCollection{})
+		eu.write(`items/a {}`, `items/b {}`)
+		us.pullFrom(eu, spec)
+		w.settle()
+		us.write(`items/a`)
+		eu.pullFrom(us, spec)
+		w.settle()
+		eu.has("items", `a {}`, `b {}`)
+
+		us.do(api.LinksRequest{Action: api.LinksDrop, Name: "eu"})
+		eu.do(api.LinksRequest{Action: api.LinksDrop, Name: "us"})
+		us.must(us.alter(api.AlterRequest{Name: "items", Action: api.AlterDrop}))
+		twoWay(us, eu, spec)
+		w.settle()
+		eu.has("items", `a {}`, `b {}`)
+		us.has("items", `a {}`, `b {}`)
+	})
+}
+
+func TestRenewalWinsAgainstExpiry(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		until := func(d time.Duration) string {
+			return `{"until":{"$date":"` + time.Now().Add(d).UTC().Format(time.RFC3339) + `"}}`
+		}
+		spec := routertest.By("until")
+		spec.Expires = true
+		eu.write(`items/renewed `+until(time.Minute), `items/idle `+until(time.Minute), `items/closed `+until(time.Hour))
+		eu.must(eu.alter(api.AlterRequest{Name: "items", Action: api.AlterCreateIndex, Index: api.IndexInfo{Spec: spec}}))
+		twoWay(eu, us, items(api.LinkCollection{}))
+		w.settle()
+		w.cut.Store(true)
+		eu.write(`items/renewed `+until(2*time.Hour), `items/closed `+until(2*time.Hour))
+		renewed := "renewed " + eu.bodies("items")["renewed"]
+		time.Sleep(2 * time.Minute)
+		us.write(`items/renewed`, `items/idle`, `items/closed`) // a user deletes the last one
+		w.cut.Store(false)
+		w.settle()
+		for _, each := range c {
+			each.has("items", renewed)
+			if all := each.do(api.LinksRequest{Action: api.LinksConflicts}).Conflicts; len(all) != 1 || all[0].Document != "closed" {
+				t.Errorf("%s has the conflicts %+v", each.name, all)
+			}
+		}
 	})
 }

@@ -23,9 +23,11 @@
 //     lease for each target. Of a document outside the filter it sends a hash and the version vector. The target
 //     removes its copy if that is strictly older, so two clusters never both remove a document.
 //   - Applying (apply.go) commits many whole transactions at once, and validates the documents that it has read. If
-//     one has an uncaptured write, the next attempt locks the documents and lets the capture catch up. After a
-//     rejection it halves the batch, down to the transaction that it then parks (park.go). A retry joins the parked
-//     transactions that share a document, because a later one may correct an earlier one.
+//     one has an uncaptured write, the next attempt locks the documents and lets the capture catch up. It divides
+//     a backlog only between the source's commits of states, each of which ends a prefix of the source's writes. After
+//     a rejection it halves the batch, down to the transaction that it then parks (park.go). A retry joins the parked
+//     transactions that share a document, because a later one may correct an earlier one. Deletes from before the
+//     link are parked too (unlinked.go). A joined state that outgrows its record is compacted to one version.
 //   - Definitions (definitions.go), with the audit setting, follow as differences from those last applied, so the
 //     target's own stay. New unique indexes and references wait until the link has caught up.
 //

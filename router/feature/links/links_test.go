@@ -232,6 +232,7 @@ func TestTombstonesOutlastAnAbsence(t *testing.T) {
 		eu.write(`items/c`)
 		twoWay(us, eu, spec)
 		w.settle()
+		us.do(api.LinksRequest{Action: api.LinksRetry, Name: "eu"}) // confirms the delete
 		eu.has("items")
 		us.has("items")
 

@@ -9,6 +9,8 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/fsm/merge"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 )
 
@@ -65,18 +67,22 @@ func (r *parkedRecord) change() (change, error) {
 	return decodeChange(api.PullChange{Key: r.Key, Collection: r.Collection, Document: string(r.ID), State: r.State})
 }
 
+// isAskedToRetry reports whether a user's request to retry the parked changes is unanswered.
+func (p *puller) isAskedToRetry() bool { return p.stored.Retries != p.link.Retries }
+
 // retryParked applies the parked transactions that are now accepted.
 func (p *puller) retryParked(ctx context.Context) error {
 	p.retrying = true
 	defer func() { p.retrying = false }()
 	// A transaction may depend on a later one, as on the target of its reference.
-	for applied := p.stored.Parked > 0; applied; {
-		var err error
-		if applied, err = p.retryOnce(ctx); err != nil {
+	for pass, again := 1, p.stored.Parked > 0; again; pass++ {
+		applied, err := p.retryOnce(ctx, pass == 2 && p.isAskedToRetry())
+		if err != nil {
 			return err
 		}
+		again = applied || pass <= 2 && p.isAskedToRetry()
 	}
-	if p.stored.Parked == 0 && p.stored.Retries == p.link.Retries {
+	if p.stored.Parked == 0 && !p.isAskedToRetry() {
 		return nil
 	}
 	left, err := p.count(ctx, p.prefix+"parked/")
@@ -93,12 +99,13 @@ func (p *puller) retryParked(ctx context.Context) error {
 	})
 }
 
-// retryOnce tries each parked transaction, and reports whether it has applied any.
-func (p *puller) retryOnce(ctx context.Context) (applied bool, err error) {
+// retryOnce tries each parked transaction, and reports whether it has applied any. With freeValues, it calls
+// freeUniqueValues for those that violate a unique index.
+func (p *puller) retryOnce(ctx context.Context, freeValues bool) (applied bool, err error) {
 	var records []parkedRecord
 	size := 0
 	flush := func() error {
-		some, err := p.retryRecords(ctx, records)
+		some, err := p.retryRecords(ctx, records, freeValues)
 		applied, records, size = applied || some, nil, 0
 		return err
 	}
@@ -120,7 +127,7 @@ func (p *puller) retryOnce(ctx context.Context) (applied bool, err error) {
 }
 
 // retryRecords applies transactions that share documents together, because a later one may correct an earlier one.
-func (p *puller) retryRecords(ctx context.Context, records []parkedRecord) (applied bool, err error) {
+func (p *puller) retryRecords(ctx context.Context, records []parkedRecord, freeValues bool) (applied bool, err error) {
 	groups, byKey := map[uint64]*group{}, map[string]*group{}
 	for _, r := range records {
 		g := cmp.Or(groups[r.Number], &group{number: uint32(len(groups))})
@@ -142,21 +149,60 @@ func (p *puller) retryRecords(ctx context.Context, records []parkedRecord) (appl
 		if len(records) == 0 {
 			continue
 		}
-		if err := p.retryTogether(ctx, records, held); err != nil && !isRejection(err) {
+		err := p.retryTogether(ctx, records, held)
+		applied = applied || err == nil
+		if freeValues && router.CodeOf(err) == api.CodeDuplicateValue {
+			err = p.freeUniqueValues(ctx, records)
+		}
+		if err != nil && !isRejection(err) {
 			return false, err
-		} else if err == nil {
-			applied = true
 		}
 	}
 	return applied, nil
 }
 
-func (p *puller) retryTogether(ctx context.Context, records []parkedRecord, held map[string]uint64) (err error) {
-	changes := make([]change, len(records))
-	for i := range records {
-		if changes[i], err = records[i].change(); err != nil {
-			return err
+// latestChanges decodes parked changes. It omits a state if the next one of its document supersedes it, because
+// it may be too large to be joined.
+func latestChanges(records []parkedRecord) (changes []change, err error) {
+	next := map[string]merge.Clock{}
+	for _, r := range slices.Backward(records) {
+		c, err := r.change()
+		if err != nil {
+			return nil, err
 		}
+		clock := c.state.Clock()
+		if c.Document == "" || !next[c.Key].Includes(clock) || clock.Includes(next[c.Key]) {
+			changes = append(changes, c)
+		}
+		next[c.Key] = clock
+	}
+	slices.Reverse(changes)
+	return changes, nil
+}
+
+// freeUniqueValues removes the outdated documents of some parked changes, which the next pass inserts again. If
+// documents have exchanged their unique values, no order of their changes is valid, and they may not fit one commit.
+func (p *puller) freeUniqueValues(ctx context.Context, records []parkedRecord) error {
+	changes, err := latestChanges(records)
+	if err == nil && p.followed == nil {
+		err = p.loadFollowed(ctx)
+	}
+	if err != nil || slices.ContainsFunc(changes, func(c change) bool { return !p.hasOnlyIndexesOfSource(c.Collection) }) {
+		return err
+	}
+	var removals []change
+	for _, c := range changes {
+		if c.Document != "" && p.links.ReadOnly(c.Collection) != "" {
+			removals = append(removals, change{PullChange: api.PullChange{Key: c.Key, Collection: c.Collection}, left: c.state.Clock()})
+		}
+	}
+	return p.applyTogether(ctx, []transaction{{changes: removals}}, func(*batch) {})
+}
+
+func (p *puller) retryTogether(ctx context.Context, records []parkedRecord, held map[string]uint64) error {
+	changes, err := latestChanges(records)
+	if err != nil {
+		return err
 	}
 	return p.applyTogether(ctx, []transaction{{changes: changes}}, func(b *batch) {
 		for _, r := range records {

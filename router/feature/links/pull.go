@@ -31,7 +31,8 @@ type puller struct {
 	stored pullProgress
 
 	wait, timeout time.Duration
-	retrying      bool // the changes that it applies are the parked ones
+	retrying      bool   // the changes that it applies are the parked ones
+	opened        uint64 // see openedRecord
 	follower
 }
 
@@ -43,6 +44,9 @@ func newPuller(r *runner, link *placement.Link) *puller {
 func (p *puller) run(ctx context.Context) error {
 	defer p.disconnect()
 	if err := p.store(ctx, func(*pullProgress) {}); err != nil {
+		return err
+	}
+	if err := p.loadOpened(ctx); err != nil {
 		return err
 	}
 	for pause := minRetry; ctx.Err() == nil; {
@@ -110,7 +114,7 @@ func (p *puller) store(ctx context.Context, change func(*pullProgress)) error {
 
 // step applies one reply of the source.
 func (p *puller) step(ctx context.Context) error {
-	if p.stored.Retries != p.link.Retries {
+	if p.isAskedToRetry() {
 		if err := p.retryParked(ctx); err != nil {
 			return err
 		}

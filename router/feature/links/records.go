@@ -17,6 +17,7 @@ import (
 //
 //	progress                     progress
 //	conflict/ID                  conflictRecord
+//	opened/HASH                  openedRecord
 //	LINK/peer                    peerRecord
 //	LINK/definition/HASH         definitionRecord
 //	LINK/parked/TRANSACTION/KEY  parkedRecord

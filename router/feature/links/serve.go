@@ -29,6 +29,9 @@ const (
 	// A reply ends after the commit that reaches one of these. A backlog needs a round trip for each.
 	pageDocs, pageBytes = 4000, 4 << 20
 	defaultAbsence      = 7 * 24 * time.Hour
+	// commitShift divides the number of a change's transaction. The upper bits count the page's commits of states
+	// from 1, and the lower ones are stateRecord.Transaction. In a snapshot and from release 0.3.0, the upper are 0.
+	commitShift = 16
 )
 
 func maxAbsence(link *placement.Link) time.Duration {
@@ -134,6 +137,8 @@ func (s *Service) open(ctx context.Context, user *engine.Session, req *api.PullR
 		others.All = slices.DeleteFunc(slices.Clone(others.All), func(l placement.Link) bool { return l.Cluster == req.Cluster })
 		reply.Clusters = mentionedClusters(&others)
 		reply.Restored, err = s.restoredCollection(ctx, before, &link.Spec)
+	} else {
+		reply.Through, err = s.snapshot(ctx)
 	}
 	return reply, err
 }
@@ -296,7 +301,7 @@ func (w *sender) follow(ctx context.Context, from api.PullPosition, catalog uint
 		return e
 	}
 	w.reply.Position = api.PullPosition{Time: page.Time, Token: page.Until}
-	numbers := map[[2]uint64]uint32{}
+	commit, committed := uint32(0), uint64(0)
 	for i := range page.Events {
 		event := &page.Events[i]
 		if event.What != 0 || event.Doc.Deleted {
@@ -312,12 +317,11 @@ func (w *sender) follow(ctx context.Context, from api.PullPosition, catalog uint
 		if record.Unchanged || record.From == w.link.Cluster {
 			continue
 		}
-		transaction := [2]uint64{event.Time, uint64(record.Transaction)}
-		if numbers[transaction] == 0 {
-			numbers[transaction] = uint32(len(numbers) + 1)
+		if event.Time != committed {
+			commit, committed = commit+1, event.Time
 		}
 		w.reply.LagMillis = max(w.reply.LagMillis, uint64(elapsed(cmp.Or(record.At, event.Time), w.now()).Milliseconds()))
-		if err := w.add(ctx, event.Doc.ID, &record, numbers[transaction]); err != nil {
+		if err := w.add(ctx, event.Doc.ID, &record, commit<<commitShift|record.Transaction); err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/fsm/merge"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
@@ -74,6 +75,25 @@ func checkLink(v *placement.View, link *placement.Link) error {
 	return nil
 }
 
+// checkSource validates how the target of a link connects to its source.
+func checkSource(v *placement.View, link *placement.Link) error {
+	source := &link.Spec.Source
+	switch {
+	case len(source.Addresses) == 0:
+		return api.Refuse(api.CodeBadRequest, "link %s: the source has no address", link.Name)
+	case source.Cert == "" && source.Key == "":
+		return nil
+	case !source.TLS:
+		return api.Refuse(api.CodeBadRequest, "link %s: a client certificate needs TLS", link.Name)
+	case v.Level < placement.Level5:
+		return api.Refuse(api.CodeUnsupported, "link %s: a client certificate needs cluster level 5 (upgrade all nodes, then run idb cluster finalize)", link.Name)
+	}
+	if _, err := certs.Presenting(source.CA, source.Cert, source.Key); err != nil {
+		return api.Refuse(api.CodeBadRequest, "link %s: %v", link.Name, err)
+	}
+	return nil
+}
+
 func rejected(link *placement.Link, format string, args ...any) error {
 	return api.Refuse(api.CodeLinkRejected, "link %s: "+format, append([]any{link.Name}, args...)...)
 }
@@ -113,6 +133,11 @@ func (s *Service) addLink(v *placement.View, all *placement.Links, link placemen
 		}
 		if err := checkAgainst(&link, other); err != nil {
 			return err
+		}
+	}
+	for c := range v.Collections.Prefixed("") { // the catalog does not check this, because older links may have one
+		if c.Options.Capped() && link.HasSeveralWriters(c.Name) {
+			return rejected(&link, "%s is capped, and a cap cannot hold while several clusters write the collection (give it an owner in the link)", c.Name)
 		}
 	}
 	// The link takes over the tombstones that were kept for a dropped one.

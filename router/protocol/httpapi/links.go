@@ -86,6 +86,8 @@ type createLinkRequest struct {
 	TLS               bool               `json:"tls,omitzero"`
 	CA                string             `json:"ca,omitzero" doc:"PEM certificates that replace the system's"`
 	ServerName        string             `json:"serverName,omitzero"`
+	Cert              string             `json:"cert,omitzero" doc:"PEM client certificate that this cluster presents"`
+	Key               string             `json:"key,omitzero" doc:"PEM key of that certificate"`
 	SourceName        string             `json:"sourceName,omitzero"`
 	TargetName        string             `json:"targetName,omitzero"`
 	All               bool               `json:"all,omitzero" doc:"Link every collection, including future ones"`
@@ -97,7 +99,9 @@ type createLinkRequest struct {
 
 func createLink(ctx context.Context, c *call, in *createLinkRequest) (*linkStatus, error) {
 	spec := api.LinkSpec{
-		Source:     api.LinkSource{Addresses: in.Addresses, User: in.User, Password: in.Password, TLS: in.TLS, CA: in.CA, ServerName: in.ServerName},
+		Source: api.LinkSource{
+			Addresses: in.Addresses, User: in.User, Password: in.Password, TLS: in.TLS, CA: in.CA, ServerName: in.ServerName, Cert: in.Cert, Key: in.Key,
+		},
 		SourceName: in.SourceName, TargetName: in.TargetName,
 		All: in.All, Standby: in.Standby, NoDefinitions: in.NoDefinitions, MaxAbsenceSeconds: in.MaxAbsenceSeconds,
 	}

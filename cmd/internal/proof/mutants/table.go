@@ -80,6 +80,10 @@ var (
 	simStream       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "stream"}, seconds: 60}
 	simTail         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "tail"}, seconds: 60}
 	simLinks        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestLinkSeeds$", seeds: "-linkseeds", seconds: 120}
+	mergeExamples   = catcher{ring: "unit", pkg: "fsm/merge", run: "^TestExamples$", seconds: 10}
+	linkOrder       = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestBacklogIsAppliedInOrder$", seconds: 30}
+	linkRenewal     = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestRenewalWinsAgainstExpiry$", seconds: 30}
+	unlinkedDeletes = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestDeletesWithoutALink$", seconds: 30}
 	simErase        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "erase"}, seconds: 60}
 	simPlugin       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "plugin"}, seconds: 120}
 	nameProtection  = catcher{ring: "unit", pkg: "placement", run: "^TestNameKeepsItsProtection$", seconds: 10}
@@ -504,6 +508,10 @@ var table = []row{
 
 	{mutant.LinkEcho, "a change that a cluster already has counts as new, and is forwarded again", simLinks, `echo|has not caught up`, 1},
 	{mutant.LinkTombstoneEarly, "a tombstone is collected before every peer has passed it", simLinks, `resurrected document`, 20},
+	{mutant.LinkEqualUnlisted, "one of two equal increments is lost without a conflict", mergeExamples, `with losers`, 1},
+	{mutant.LinkExpiryWins, "the expiry of a stale copy deletes a renewed document", linkRenewal, `has in items`, 1},
+	{mutant.LinkReordered, "a target commits a backlog out of the source's order", linkOrder, `before an earlier one`, 1},
+	{mutant.LinkUnconfirmed, "deletes from before a link are applied without confirmation", unlinkedDeletes, `has in items`, 1},
 	{mutant.LinkDuplicate, "increments that arrive by two paths are counted twice", simLinks, `repeated increment`, 3},
 	{mutant.TriggerPositionApart, "a trigger stores its position after the commit of its writes", simPlugin, `repeated trigger`, 30},
 	{mutant.BaseUnchecked, "the result of a hook replaces a version that the hook has not seen", simPlugin, `lost update`, 10},
