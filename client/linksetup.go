@@ -261,7 +261,7 @@ func (db *DB) compareWithPrimary(ctx context.Context, name string) error {
 	}
 	for page, err := range db.VerifyLink(ctx, name) {
 		if err != nil {
-			return err
+			return fmt.Errorf("the switchover cannot compare the clusters (--ignore-warnings proceeds without that): %w", err)
 		}
 		if len(page.Differences) > 0 {
 			const advice = "idb link verify lists them; --ignore-warnings proceeds"

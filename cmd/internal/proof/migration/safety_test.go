@@ -121,6 +121,7 @@ func TestViewOfASourceThatGetsACollation(t *testing.T) {
 func TestMigrationsAfterAPromotion(t *testing.T) {
 	t.Parallel()
 	primary, standby := ownFixture(t, 1), ownFixture(t, 1)
+	standby.must(nil, standby.db.DropCollection(t.Context(), standby.users.Name())) // a switchover rejects a standby's own documents
 	standby.database, standby.users = primary.database, standby.db.Collection(primary.users.Name())
 	standby.m = standby.migrator(nil)
 	ctx, files := t.Context(), primary.files(increment, increment)
