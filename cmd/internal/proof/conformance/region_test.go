@@ -49,7 +49,7 @@ func TestConformanceOfRegion(t *testing.T) {
 			query = `{"op": "find", "collection": "c", "filter": {}, "stale": true}`
 		}
 		for inRow, deadline := 0, time.Now().Add(20*time.Second); inRow < 20; inRow++ {
-			send(a, query)
+			send(a, "%s", query)
 			if node, _ := n.server("find"); node != 2 {
 				inRow = -1
 			}
