@@ -144,7 +144,8 @@ func (e *Evaluation) derivers() (all Chain) {
 	return all
 }
 
-// precedes reports whether an item has turned the stored document, which it saw as before, into one that a Deriver is not ready for.
+// precedes reports whether an item writes fields that a Deriver has yet to compute for the stored document.
+// before and after are the item's input and result.
 func (e *Evaluation) precedes(derivers Chain, guard access.Guard, before, after doc.Raw) bool {
 	return slices.ContainsFunc(derivers, func(h Hook) bool {
 		return h.(Deriver).Precedes(e.Collection, guard.Stored(), after) && bytes.Equal(before, guard.Visible.Body)
