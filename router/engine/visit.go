@@ -24,7 +24,7 @@ const (
 	// GetDocs is how many documents of unknown size a job reads at once.
 	GetDocs = 32
 	// busyVisitDocs bounds a batch while the node serves clients.
-	busyVisitDocs = 32
+	busyVisitDocs = 64
 	// sharedBatches and sharedTime bound the batches that read at one timestamp. See Visit.Independent.
 	sharedBatches = 32
 	sharedTime    = time.Second

@@ -271,7 +271,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		},
 		OnIndexBuilt:  func() { n.kick(); n.engine.Jobs.Wake() },
 		OnLeader:      func(placement.GroupID, placement.NodeID, uint64) { n.kick(); n.engine.Jobs.Wake() },
-		BuildRest:     func(step time.Duration) time.Duration { return throttle.Rest(step, 0) },
+		BuildRest:     func(step time.Duration) time.Duration { return throttle.Rest(step, 0, 0) },
 		Timing:        shardgroup.Timing{Heartbeat: n.cfg.ElectionTimeout},
 		RoundTrip:     n.links.roundTrip,
 		CacheBytes:    n.cfg.StateCacheBytes,

@@ -136,11 +136,7 @@ func (r *Run) pause(ctx context.Context, d time.Duration) bool {
 
 // Yield throttles a job that batches its work itself.
 func (r *Run) Yield(ctx context.Context) {
-	least := r.spec.Rest
-	if r.runner.Throttle.Busy() {
-		least = max(least, r.spec.BusyRest)
-	}
-	if rest := r.runner.Throttle.Rest(time.Since(r.yielded), least); rest > 0 {
+	if rest := r.runner.Throttle.Rest(time.Since(r.yielded), r.spec.Rest, r.spec.BusyRest); rest > 0 {
 		router.Pause(ctx, rest)
 	}
 	r.yielded = time.Now()

@@ -212,7 +212,7 @@ func (r *Runner) execute(ctx context.Context, run *Run) {
 			_ = store.Save(ctx, key, checkpoint) // without it, the next leader repeats more steps
 			stored, savedAt = true, time.Now()
 		}
-		state, wait := api.JobRunning, r.Throttle.Rest(time.Since(began), run.spec.Rest)
+		state, wait := api.JobRunning, r.Throttle.Rest(time.Since(began), run.spec.Rest, 0)
 		if err != nil {
 			r.router.Log.Debug("job step failed", "job", run.spec.ID, "group", run.Group, "error", err)
 			state, wait, retry = api.JobRetrying, retry, min(2*retry, maxRetry)

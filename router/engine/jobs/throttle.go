@@ -35,21 +35,17 @@ type Throttle struct {
 	busy             bool
 }
 
-// Rest returns the pause after a step. least is the multiple of the step's duration that the job rests
-// even on an idle node.
-func (t *Throttle) Rest(step time.Duration, least float64) time.Duration {
+// Rest returns the pause after a step, which is a multiple of its duration: at least idle, and at least busy while
+// the node serves clients.
+func (t *Throttle) Rest(step time.Duration, idle, busy float64) time.Duration {
+	multiple := idle
 	if t != nil {
-		least += t.sample()
+		multiple += t.sample()
 	}
-	return min(time.Duration(least*float64(step)), maxRest)
-}
-
-// RestIfBusy is Rest for work that does not rest on an idle node.
-func (t *Throttle) RestIfBusy(step time.Duration, least float64) time.Duration {
-	if rest := t.Rest(step, least); t.Busy() {
-		return rest
+	if t.Busy() {
+		multiple = max(multiple, busy)
 	}
-	return 0
+	return min(time.Duration(multiple*float64(step)), maxRest)
 }
 
 // Busy reports whether the node served clients in the last window that Rest has sampled. A request may wait

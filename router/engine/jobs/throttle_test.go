@@ -26,9 +26,16 @@ func TestThrottleFollowsLatency(t *testing.T) {
 				requests, micros = requests+100, micros+100*window.latency
 			}
 			for range 2 { // a second job in the same window gets the same result
-				if got := throttle.Rest(step, 1); got != step+window.extra {
+				if got := throttle.Rest(step, 1, 0); got != step+window.extra {
 					t.Fatalf("window %d: rests %s, want %s", i, got, step+window.extra)
 				}
+			}
+			want := step + window.extra
+			if window.latency > 0 {
+				want = max(want, 2*step)
+			}
+			if got := throttle.Rest(step, 1, 2); got != want {
+				t.Fatalf("window %d: a job with a longer rest on a busy node rests %s, want %s", i, got, want)
 			}
 			if throttle.Busy() != (window.latency > 0) {
 				t.Fatalf("window %d: busy is %v", i, throttle.Busy())
@@ -37,10 +44,10 @@ func TestThrottleFollowsLatency(t *testing.T) {
 		// What is slow while no job runs is the new baseline.
 		time.Sleep(time.Minute)
 		requests, micros = requests+100, micros+100*9000
-		if got := throttle.Rest(step, 0); got != 0 {
+		if got := throttle.Rest(step, 0, 0); got != 0 {
 			t.Errorf("rests %s for latency that no job has caused", got)
 		}
-		if got := throttle.Rest(time.Hour, 3); got != maxRest {
+		if got := throttle.Rest(time.Hour, 3, 0); got != maxRest {
 			t.Errorf("rests %s after a long step", got)
 		}
 	})

@@ -155,7 +155,7 @@ func tryPage(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest, 
 		}
 		reply.Examined++
 		if reply.Examined%engine.VisitDocs == 0 {
-			router.Pause(ctx, s.Engine().Jobs.Throttle.RestIfBusy(time.Since(rested), planBusyRest))
+			router.Pause(ctx, s.Engine().Jobs.Throttle.Rest(time.Since(rested), 0, planBusyRest))
 			rested = time.Now()
 		}
 		if reply.Examined == planDocs || values >= planValues || time.Since(started) > planTime {

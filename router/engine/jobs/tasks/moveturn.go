@@ -46,7 +46,7 @@ func (t *turn) take(ctx context.Context) bool {
 // step has waited rather than worked, so the move rests only as long again.
 func (t *turn) rest(ctx context.Context) {
 	step := time.Since(t.began)
-	router.Pause(ctx, max(step, min(moveRest*step, longestTurn))+t.throttle.Rest(step, 0))
+	router.Pause(ctx, max(step, min(moveRest*step, longestTurn))+t.throttle.Rest(step, 0, 0))
 	t.give()
 }
 
