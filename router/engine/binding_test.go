@@ -342,6 +342,28 @@ func testTransactionAcrossCatalogChange(t *testing.T) {
 }
 
 // A node whose catalog still has a collection serves the view that has taken its name.
+// TestUniqueValueOfAReplacement: a value that only the successor of a collection has is a conflict, not a duplicate.
+func TestUniqueValueOfAReplacement(t *testing.T) {
+	InVirtualTime(t, func(t *testing.T) {
+		c := newBindingCluster(t)
+		unique := api.CollectionOptions{Unique: []api.Unique{{Fields: []string{"price"}}}}
+		for _, name := range []string{"prices", "next"} {
+			c.alter(api.AlterRequest{Name: name, Action: api.AlterCreate, Options: unique})
+		}
+		c.fill("d", map[string]int{"prices": 1, "next": 2})
+		tx := c.interactive("tx", false)
+		if _, err := c.readIn(tx, "prices"); err != nil {
+			t.Fatal(err)
+		}
+		c.alter(renaming("next", "prices", api.RenameSwap))
+		result, err := c.gateway.Insert(t.Context(), BatchOptions{Tx: tx}, "prices", []Insertion{{ID: "e", Body: Body(t, M{"price": 2})}}, nil)
+		if CodeOf(err) != api.CodeTxnConflict {
+			t.Errorf("the insert: %+v, %v", result, err)
+		}
+		tx.Release(t.Context(), true)
+	})
+}
+
 func TestLaggingNodeFindsView(t *testing.T) { InVirtualTime(t, testLaggingNodeFindsView) }
 
 func testLaggingNodeFindsView(t *testing.T) {

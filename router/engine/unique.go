@@ -76,7 +76,7 @@ func (e *Engine) uniqueValues(ctx context.Context, caller *auth.Principal, req *
 			value := &reply.Values[positions[k]]
 			id := req.Docs[value.Doc].ID
 			if holder, held := unique.Holder(r.Doc.Body); held && holder != id {
-				value.Holder, value.Since, duplicate = holder, r.Doc.UpdatedAt, true
+				value.Holder, value.Since, duplicate = holder, max(r.Doc.UpdatedAt, c.NamedAt), true
 				value.Error = value.Duplicate(router.Subject{Collection: c.Name, ID: id}.String(), router.ShowID(holder))
 			}
 		}
