@@ -88,8 +88,8 @@ rules: ## state machines and leaders stepped over plain logs, with RULES seeds e
 	$(GOTEST) -v -timeout 2h ./cmd/internal/proof/rules -rules.seeds $(RULES)
 
 .PHONY: linksim
-linksim: ## SEEDS random failure scenarios of three linked clusters in virtual time, from FIRST on, or one SEED
-	@$(SIMULATE) -run TestLinkSeeds -linkseeds $(if $(SEED),1,$(SEEDS)) -first $(or $(SEED),$(FIRST)) $(PLANS)
+linksim: ## SEEDS random failure scenarios each of three linked clusters, of two with owners, and of standbys, in virtual time, from FIRST on, or one SEED
+	@$(SIMULATE) -run 'Test(Link|TwoWay|Standby)Seeds' -linkseeds $(if $(SEED),1,$(SEEDS)) -first $(or $(SEED),$(FIRST)) $(PLANS)
 
 .PHONY: migration
 migration: $(BUILD) ## up and down on DOCUMENTS documents (default 1,000,000) beside RATE operations a second, with their p99

@@ -76,6 +76,17 @@ func (db *DB) DropLink(ctx context.Context, name string) error {
 	return db.changeLink(ctx, "drop link", api.LinksDrop, name)
 }
 
+// ReseedLink has a standby copy all collections of its primary again. Readers see the old ones until the copy is
+// complete. A standby whose link merges becomes an exact one, and loses the documents that only it has.
+func (db *DB) ReseedLink(ctx context.Context, name string) error {
+	return db.changeLink(ctx, "reseed link", api.LinksReseed, name)
+}
+
+// DiscardParked deletes the writes that a former primary has kept aside. ParkedChanges lists them.
+func (db *DB) DiscardParked(ctx context.Context, name string) error {
+	return db.changeLink(ctx, "discard parked changes", api.LinksDiscard, name)
+}
+
 // ForgetCluster stops keeping tombstones for another cluster, which then cannot link to this one again.
 func (db *DB) ForgetCluster(ctx context.Context, cluster string) error {
 	return db.changeLink(ctx, "forget cluster", api.LinksForget, cluster)

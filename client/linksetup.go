@@ -130,6 +130,9 @@ func (db *DB) createLinkUser(ctx context.Context, name string, spec *LinkSpec) e
 		return nil
 	}
 	role := Role{Name: name, Grants: []Grant{{Rights: api.RightReplicate, On: "*"}}}
+	if spec.Users {
+		role.Grants[0].Rights |= api.RightUsers
+	}
 	if !spec.All {
 		role.Grants = nil
 		for _, c := range spec.Collections {
@@ -185,6 +188,8 @@ func (db *DB) awaitLink(ctx context.Context, name, source string, until Timestam
 			return link, nil
 		case link.State == api.LinkPaused:
 			return nil, refused(api.CodeLinkRejected, op, "", "", "link %s is paused (resume it)", name)
+		case link.State == api.LinkPromoting || link.State == api.LinkPromoted:
+			return nil, refused(api.CodeLinkRejected, op, "", "", "link %s has ended with a promotion (see idb link status)", name)
 		}
 		state = strings.TrimSuffix(link.State+": "+link.Error, ": ")
 		select {
@@ -211,38 +216,17 @@ func (db *DB) Switchover(ctx context.Context, primary *DB, name string, o Switch
 	if _, err := certs.Presenting("", o.Cert, o.Key); err != nil {
 		return refused(api.CodeBadRequest, "switchover", "", "", "%v", err)
 	}
-	link, err := db.AwaitLink(ctx, primary, name)
-	if err == nil {
-		err = checkStandby(link, o)
-	}
-	if err == nil && !o.IgnoreWarnings {
-		err = db.compareWithPrimary(ctx, name)
-	}
+	link, err := db.Link(ctx, name)
 	if err != nil {
 		return err
 	}
-	fence, err := primary.Demote(ctx)
-	if err == nil {
-		link, err = db.awaitLink(ctx, name, link.SourceCluster, fence)
-	}
-	if err == nil {
-		err = checkStandby(link, o)
-	}
-	var copied bool
-	if err == nil {
-		copied, err = db.copyMigrationRecords(ctx, primary)
-	}
-	if err == nil {
-		err = db.Promote(ctx)
+	if link.State == api.LinkPromoting || link.State == api.LinkPromoted {
+		err = db.resumeSwitchover(ctx, primary, link)
+	} else {
+		err = db.takeOver(ctx, primary, name, o)
 	}
 	if err != nil {
-		return fmt.Errorf("%w; both clusters may be read-only now: repeat the switchover, or promote one of them", err)
-	}
-	if copied {
-		_, err := db.Collection(api.MigrationRecords).Put(ctx, api.PromotionRecord, D{"verified": true})
-		if err != nil {
-			return fmt.Errorf("the standby is now the primary (repeat the switchover, then see idb migrate up): %w", err)
-		}
+		return err
 	}
 	reverse := link.Spec
 	reverse.SourceName, reverse.TargetName = reverse.TargetName, reverse.SourceName
@@ -251,6 +235,104 @@ func (db *DB) Switchover(ctx context.Context, primary *DB, name string, o Switch
 		return fmt.Errorf("the standby is now the primary, but the former primary may not follow it (repeat the switchover): %w", err)
 	}
 	return nil
+}
+
+// takeOver demotes the primary, and promotes this standby once it has the last write.
+func (db *DB) takeOver(ctx context.Context, primary *DB, name string, o SwitchoverOptions) error {
+	link, err := db.AwaitLink(ctx, primary, name)
+	if err == nil {
+		err = checkStandby(link, o)
+	}
+	if err == nil && !o.IgnoreWarnings {
+		err = db.compareWithPrimary(ctx, name)
+	}
+	if err == nil {
+		err = primary.awaitTriggers(ctx, triggerLag, o)
+	}
+	if err != nil {
+		return err
+	}
+	var fence Timestamp
+	if _, err = primary.Demote(ctx); err == nil {
+		err = primary.awaitTriggers(ctx, 0, o)
+	}
+	if err == nil {
+		fence, err = primary.Demote(ctx) // follows their writes
+	}
+	if err == nil {
+		link, err = db.awaitLink(ctx, name, link.SourceCluster, fence)
+	}
+	if err == nil {
+		err = checkStandby(link, o)
+	}
+	var copied bool
+	if err == nil && !link.Spec.Exact {
+		copied, err = db.copyMigrationRecords(ctx, primary)
+	}
+	if err == nil {
+		err = db.Promote(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; both clusters may be read-only now: repeat the switchover, or promote one of them", err)
+	}
+	if !copied {
+		return nil
+	}
+	if _, err := db.Collection(api.MigrationRecords).Put(ctx, api.PromotionRecord, D{"verified": true}); err != nil {
+		return fmt.Errorf("the standby is now the primary (repeat the switchover, then see idb migrate up): %w", err)
+	}
+	return nil
+}
+
+// triggerLag is the backlog of triggers below which a switchover demotes the primary.
+const triggerLag = time.Second
+
+// awaitTriggers waits until no trigger is further behind than a lag. No other cluster would run it for those changes.
+func (db *DB) awaitTriggers(ctx context.Context, lag time.Duration, o SwitchoverOptions) error {
+	for previous := uint64(0); ; {
+		plugins, err := db.Plugins(ctx)
+		if err != nil {
+			return err
+		}
+		processed, behind := uint64(0), false
+		for _, p := range plugins {
+			for _, t := range p.Triggers {
+				processed += t.Processed
+				isStopped := t.State == api.TriggerFailing || t.State == api.TriggerDisabled
+				if isStopped && t.LagMillis > 0 && !o.IgnoreWarnings {
+					const problem = "the trigger %s of plugin %s is %s, and has changes that the standby would not process (--ignore-warnings proceeds)"
+					return refused(api.CodeLinkRejected, "switchover", "", "", problem, t.Name, p.Name, t.State)
+				}
+				behind = behind || t.State == api.TriggerActive && (t.Error != "" || t.LagMillis > uint64(lag.Milliseconds()))
+			}
+		}
+		if !behind && (lag > 0 || processed == previous) { // one trigger may just have fired another
+			return nil
+		}
+		previous = processed
+		select {
+		case <-time.After(linkPoll):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// resumeSwitchover completes the promotion of an exact standby. If the former primary is writable, or this cluster was
+// demoted since, the link has ended for another reason, and a reverse link would set acknowledged writes aside.
+func (db *DB) resumeSwitchover(ctx context.Context, primary *DB, link *LinkInfo) error {
+	other, err := primary.sourceStatus(ctx)
+	if err != nil {
+		return err
+	}
+	own, err := db.Links(ctx)
+	if err != nil {
+		return err
+	}
+	if other.Cluster != link.SourceCluster || !other.Standby || own.Standby && link.State == api.LinkPromoted {
+		const advice = "run idb link create --standby at the cluster that is to be the standby"
+		return refused(api.CodeLinkRejected, "switchover", "", "", "link %s has ended with a promotion (%s)", link.Name, advice)
+	}
+	return db.Promote(ctx)
 }
 
 // compareWithPrimary returns an error if a standby has other documents than its primary.
@@ -271,8 +353,8 @@ func (db *DB) compareWithPrimary(ctx context.Context, name string) error {
 	return nil
 }
 
-// copyMigrationRecords gives a standby the primary's records of migrations, which no link replicates. It
-// reports whether they are known to be complete.
+// copyMigrationRecords gives a standby the primary's records of migrations, which a merging link does not
+// replicate. It reports whether they are known to be complete.
 func (db *DB) copyMigrationRecords(ctx context.Context, primary *DB) (complete bool, err error) {
 	status, err := db.Links(ctx)
 	if err != nil || !status.Standby { // a promoted cluster may have newer records
@@ -348,7 +430,7 @@ func checkStandby(link *LinkInfo, o SwitchoverOptions) error {
 	switch {
 	case !link.Spec.Standby:
 		problem = "was not created for a standby"
-	case link.Parked > 0:
+	case link.Parked > 0 && !link.Spec.Exact:
 		problem = fmt.Sprintf("has %d parked changes (see idb link parked)", link.Parked)
 	case (!link.Spec.All || filtered) && !o.IgnoreWarnings:
 		problem = "does not replicate everything (--ignore-warnings proceeds): it names its collections, or has a filter"

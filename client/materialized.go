@@ -48,7 +48,7 @@ func (db *DB) AwaitView(ctx context.Context, name string) (MaterializedView, err
 		}
 		for _, last = range reply.Views {
 			switch last.State {
-			case api.ViewCurrent:
+			case api.ViewCurrent, api.ViewReplicated:
 				return last, nil
 			case api.ViewFailed:
 				return last, refused(api.CodeQueryFailed, op, name, "", "the view has failed: %s", last.Error)

@@ -75,6 +75,7 @@ type Command struct {
 	SetAutoGroups *SetAutoGroups
 	Grow          *Grow
 	NoteErasure   *NoteErasure
+	Mirror        *Mirror
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By

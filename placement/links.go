@@ -32,6 +32,9 @@ const (
 	LinkPaused
 	LinkDropped
 	LinkForgotten
+	// An exact link stops before its standby is promoted, and stays afterwards, for the return of the former primary.
+	LinkPromoting
+	LinkPromoted
 )
 
 // Link is one end of a link.
@@ -42,7 +45,7 @@ type Link struct {
 	Cluster  string // the ID of the other one
 	Spec     api.LinkSpec
 	State    LinkState
-	Retries  uint64 // counts the requests to retry its parked changes
+	Retries  uint64 // counts the requests to retry its parked changes, or to reseed an exact standby
 }
 
 // SetLinks replaces the links, if they are still at Links.Version. Under one Request it is done once.
@@ -53,7 +56,12 @@ type SetLinks struct {
 }
 
 // Exists reports whether the link has not been dropped.
-func (l *Link) Exists() bool { return l.State < LinkDropped }
+func (l *Link) Exists() bool {
+	return l.State < LinkDropped || l.Spec.Exact && l.State >= LinkPromoting
+}
+
+// Merges reports whether the link exists and exchanges merge states.
+func (l *Link) Merges() bool { return l.Exists() && !l.Spec.Exact }
 
 // ClusterName returns the name of the other cluster.
 func (l *Link) ClusterName() string {
@@ -87,7 +95,7 @@ func IsLinkCollection(name string) bool { return name == api.LinkRecords || name
 
 // ReadOnly returns why only links may write to the collection of a name, or "".
 func (l *Links) ReadOnly(name string) string {
-	if isSystem(name) {
+	if isSystem(name) && !l.freezes(name) {
 		return ""
 	}
 	if l.Standby {
@@ -104,7 +112,7 @@ func (l *Links) ReadOnly(name string) string {
 }
 
 func (l *Links) isReplica(c *Collection) bool {
-	return l.ReadOnly(c.Name) != "" && c.Policy(api.PolicyMaterialized) == nil
+	return l.ReadOnly(c.Name) != "" && (c.Policy(api.PolicyMaterialized) == nil || l.IsFrozen())
 }
 
 // rejectWriters rejects a constraint, if there is one, on a collection that several clusters may write.
@@ -276,7 +284,7 @@ func (c *SetLinks) fields(f *codec) {
 
 func (c *SetLinks) traits() traits {
 	level := Level4
-	if slices.ContainsFunc(c.Links.All, func(l Link) bool { return l.Spec.Source.Cert != "" }) {
+	if slices.ContainsFunc(c.Links.All, func(l Link) bool { return l.Spec.Source.Cert != "" || l.Spec.Exact }) {
 		level = Level5
 	}
 	return traits{kind: kindSetLinks, version: accessVersion, level: level, request: &c.Request, grows: true}

@@ -208,6 +208,9 @@ func (s *State) step(c Command) *Result {
 	if op == nil {
 		return rejectEmpty()
 	}
+	if s.Links.forbids(&c) {
+		return s.applyUnlessChanged(op)
+	}
 	return op.apply(s)
 }
 

@@ -27,6 +27,10 @@ func fill(v reflect.Value, rng *rand.Rand) {
 		for i := range 6 { // 0.3.0 has no client certificate
 			fill(v.Field(i), rng)
 		}
+	case v.Type() == reflect.TypeFor[api.LinkSpec]():
+		for i := range 8 { // nor exact standbys
+			fill(v.Field(i), rng)
+		}
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
 			if v.Field(i).CanSet() {

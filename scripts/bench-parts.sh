@@ -223,6 +223,9 @@ part_linklag() {
     measure cmd/idb LinkLag ${PARTITION:+-link-partition "$PARTITION"}
 }
 
+# what a standby adds to its primary's CPU time for a write
+part_standbycost() { measure cmd/internal/proof/chaos StandbyCost; }
+
 # the clients' waits while shard groups and nodes are added, at RATE writes a second
 part_growth() {
     measure cmd/internal/proof/chaos GrowthWait ${RATE:+-growth "$RATE"}

@@ -107,7 +107,7 @@ part_sim-names() { make sim LOAD=replace,mongo-replace,moment SEEDS=100; }
 # the same with index builds, restores, resizing and idb check
 part_sim-maintenance() { make sim MAINTENANCE=1 SEEDS=20; }
 
-# random failure scenarios of three linked clusters
+# random failure scenarios of linked clusters and of standbys
 part_linksim() { make linksim; }
 
 # state machines and leaders stepped over plain logs

@@ -5026,7 +5026,14 @@ func (m *LinkSource) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *LinkSpec) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 8)
+	n := 8
+	switch {
+	case m.Users:
+		n = 10
+	case m.Exact:
+		n = 9
+	}
+	dst = appendArray(dst, n)
 	dst = m.Source.AppendTo(dst)
 	dst = msgp.AppendString(dst, m.SourceName)
 	dst = msgp.AppendString(dst, m.TargetName)
@@ -5038,6 +5045,14 @@ func (m *LinkSpec) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendBool(dst, m.Standby)
 	dst = msgp.AppendBool(dst, m.NoDefinitions)
 	dst = msgp.AppendUint64(dst, uint64(m.MaxAbsenceSeconds))
+	if n == 8 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Exact)
+	if n == 9 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Users)
 	return dst
 }
 
@@ -5062,6 +5077,8 @@ func (m *LinkSpec) decode(r *reader) {
 	m.Standby = r.bool()
 	m.NoDefinitions = r.bool()
 	m.MaxAbsenceSeconds = r.uint32()
+	m.Exact = r.bool()
+	m.Users = r.bool()
 	r.close(outer)
 }
 
@@ -7181,7 +7198,24 @@ func (m *PullPosition) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *PullReply) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 13)
+	n := 13
+	switch {
+	case m.Pending:
+		n = 20
+	case m.More:
+		n = 19
+	case m.Created != 0:
+		n = 18
+	case len(m.StandbyCatalog) != 0:
+		n = 17
+	case m.PromotedAt != 0:
+		n = 16
+	case m.Received != 0:
+		n = 15
+	case m.Exact:
+		n = 14
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Cluster)
 	dst = msgp.AppendString(dst, m.ClusterName)
 	dst = msgp.AppendBytes(dst, m.Batch)
@@ -7204,6 +7238,34 @@ func (m *PullReply) AppendTo(dst []byte) []byte {
 		dst = msgp.AppendString(dst, m.Clusters[i])
 	}
 	dst = msgp.AppendString(dst, m.Restored)
+	if n == 13 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Exact)
+	if n == 14 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.Received)
+	if n == 15 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.PromotedAt)
+	if n == 16 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.StandbyCatalog)
+	if n == 17 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Created))
+	if n == 18 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.More)
+	if n == 19 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Pending)
 	return dst
 }
 
@@ -7243,12 +7305,30 @@ func (m *PullReply) decode(r *reader) {
 		r.close(list)
 	}
 	m.Restored = strings.Clone(r.string())
+	m.Exact = r.bool()
+	m.Received = r.uint64()
+	m.PromotedAt = r.uint64()
+	m.StandbyCatalog = bytes.Clone(r.bytes())
+	m.Created = r.uint32()
+	m.More = r.bool()
+	m.Pending = r.bool()
 	r.close(outer)
 }
 
 // AppendTo appends the encoding.
 func (m *PullRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 9)
+	n := 9
+	switch {
+	case len(m.Module) != 0:
+		n = 13
+	case m.Number != 0:
+		n = 12
+	case len(m.Digest) != 0:
+		n = 11
+	case m.Joins:
+		n = 10
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendUint64(dst, uint64(m.Protocol))
 	dst = msgp.AppendUint64(dst, uint64(m.Action))
 	dst = msgp.AppendString(dst, m.Cluster)
@@ -7258,6 +7338,22 @@ func (m *PullRequest) AppendTo(dst []byte) []byte {
 	dst = m.Position.AppendTo(dst)
 	dst = msgp.AppendUint64(dst, m.Catalog)
 	dst = msgp.AppendUint64(dst, uint64(m.WaitMillis))
+	if n == 9 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Joins)
+	if n == 10 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Digest)
+	if n == 11 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Number))
+	if n == 12 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.Module)
 	return dst
 }
 
@@ -7282,6 +7378,10 @@ func (m *PullRequest) decode(r *reader) {
 	m.Position.decode(r)
 	m.Catalog = r.uint64()
 	m.WaitMillis = r.uint32()
+	m.Joins = r.bool()
+	m.Digest = bytes.Clone(r.bytes())
+	m.Number = r.uint32()
+	m.Module = strings.Clone(r.string())
 	r.close(outer)
 }
 
@@ -8597,6 +8697,101 @@ func (m *StageRun) decode(r *reader) {
 	if list := openList(r, &m.Uses, nil, "uses", MaxItems); m.Uses != nil {
 		for i := range m.Uses {
 			m.Uses[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *StandbyBatch) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = appendArray(dst, len(m.Docs))
+	for i := range m.Docs {
+		dst = m.Docs[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Collections))
+	for i := range m.Collections {
+		dst = msgp.AppendUint64(dst, uint64(m.Collections[i]))
+	}
+	return dst
+}
+
+func (m *StandbyBatch) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *StandbyBatch) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Docs, nil, "docs", MaxItems); m.Docs != nil {
+		for i := range m.Docs {
+			m.Docs[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Collections, nil, "collections", MaxItems); m.Collections != nil {
+		for i := range m.Collections {
+			m.Collections[i] = r.uint32()
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *StandbyCatalog) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = appendArray(dst, len(m.Descriptors))
+	for i := range m.Descriptors {
+		dst = m.Descriptors[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Plugins))
+	for i := range m.Plugins {
+		dst = m.Plugins[i].AppendTo(dst)
+	}
+	if m.Access == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Access.AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Warnings))
+	for i := range m.Warnings {
+		dst = msgp.AppendString(dst, m.Warnings[i])
+	}
+	return dst
+}
+
+func (m *StandbyCatalog) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *StandbyCatalog) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Descriptors, nil, "descriptors", maxListed); m.Descriptors != nil {
+		for i := range m.Descriptors {
+			m.Descriptors[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Plugins, nil, "plugins", maxListed); m.Plugins != nil {
+		for i := range m.Plugins {
+			m.Plugins[i].decode(r)
+		}
+		r.close(list)
+	}
+	if r.skipNil() {
+		m.Access = nil
+	} else {
+		m.Access = new(AccessState)
+		m.Access.decode(r)
+	}
+	if list := openList(r, &m.Warnings, nil, "warnings", maxListed); m.Warnings != nil {
+		for i := range m.Warnings {
+			m.Warnings[i] = strings.Clone(r.string())
 		}
 		r.close(list)
 	}

@@ -223,6 +223,8 @@ func everyMessage() []Message {
 		new(SinkSpec),
 		new(SkippedDocument),
 		new(StageRun),
+		new(StandbyBatch),
+		new(StandbyCatalog),
 		new(StepEffect),
 		new(StepSample),
 		new(StreamAppend),

@@ -12,8 +12,8 @@ const (
 	LinkStates  = "system.links.states" // the merge state or the tombstone of each linked document
 )
 
-// Links do not replicate the records of migrations. So the promotion of a standby writes the document
-// PromotionRecord in MigrationRecords, and migrations are rejected until its field verified is true.
+// The promotion of a standby writes the document PromotionRecord in MigrationRecords. Only an exact standby has the
+// records of its primary, so on another one migrations are rejected until the field verified is true.
 const (
 	MigrationRecords = "system.migrations" // also the prefix of other applications' records
 	PromotionRecord  = "promotion"
@@ -29,13 +29,15 @@ const (
 	LinksDrop      LinksAction = 2
 	LinksPause     LinksAction = 3
 	LinksResume    LinksAction = 4
-	LinksPromote   LinksAction = 5  // makes a standby writable; its links go on
+	LinksPromote   LinksAction = 5  // makes a standby writable; an exact link ends, and others go on
 	LinksDemote    LinksAction = 6  // makes the cluster a standby; Time follows its last write
 	LinksParked    LinksAction = 7  // lists a page of the link's parked changes
 	LinksRetry     LinksAction = 8  // applies the parked changes that are now accepted
 	LinksConflicts LinksAction = 9  // lists a page of conflicts; with a Name: the one with that ID
 	LinksResolve   LinksAction = 10 // writes one side of the conflict with the ID in Name, and removes it
 	LinksForget    LinksAction = 11 // stops keeping tombstones for the cluster in Name, which cannot link again
+	LinksReseed    LinksAction = 12 // has a standby copy everything again, and makes its link exact
+	LinksDiscard   LinksAction = 13 // deletes the writes that an exact standby has kept aside
 )
 
 // The sides of a conflict.
@@ -71,6 +73,12 @@ type LinkSpec struct {
 	NoDefinitions bool `json:"noDefinitions"`
 	// MaxAbsenceSeconds is how long the target may be away before it has to resynchronize. 0: seven days.
 	MaxAbsenceSeconds uint32 `json:"maxAbsenceSeconds"`
+	// Exact says that the standby is a consistent prefix of the source, and merges nothing. The target sets it if the
+	// link covers everything, both clusters have level 5, and it has neither documents of its own nor another source.
+	Exact bool `wire:"optional" json:"exact"`
+	// Users gives an exact standby the users, roles, identity providers and plugin secrets of the source. The link's
+	// user then also needs the users permission.
+	Users bool `wire:"optional" json:"users"`
 }
 
 // LinkSource says how to connect to the source. No response has the password or the key.
@@ -116,8 +124,10 @@ const (
 	LinkStreaming = "streaming"
 	LinkPaused    = "paused"
 	LinkFailing   = "failing"
-	LinkAway      = "away"    // a peer that has to resynchronize
-	LinkDropped   = "dropped" // a former peer, for which tombstones are still kept
+	LinkPromoting = "promoting" // an exact link whose promotion has begun
+	LinkPromoted  = "promoted"  // an exact link that has ended with a promotion
+	LinkAway      = "away"      // a peer that has to resynchronize
+	LinkDropped   = "dropped"   // a former peer, for which tombstones are still kept
 )
 
 // LinkInfo describes a link at its target.
@@ -167,7 +177,8 @@ type ConflictSide struct {
 	Value   []byte // at the path, in canonical bytes; empty: the write deleted it
 }
 
-// ParkedChange is a change that the target has not applied.
+// ParkedChange is a change that the target has not applied. On an exact standby it is a write that the cluster
+// accepted as a primary, and that its successor lacks.
 type ParkedChange struct {
 	Transaction uint64 // numbers the parked transactions of the link
 	Collection  string
@@ -188,6 +199,12 @@ const (
 	PullCheck   PullAction = 1 // validates the link, and changes nothing
 	PullOpen    PullAction = 2 // registers the target as a peer
 	PullClose   PullAction = 3 // the link was dropped
+
+	// An exact standby uses these instead of PullChanges.
+	PullBegin  PullAction = 4 // returns the Position of a new copy
+	PullFollow PullAction = 5 // returns the catalog of Position if it has another Digest, and otherwise the next changes
+	PullCopy   PullAction = 6 // returns the next documents that the collection Number had at Position
+	PullModule PullAction = 7 // returns the next documents of a plugin's Module
 )
 
 // PullRequest is sent by the target of a link to any node of its source.
@@ -202,6 +219,11 @@ type PullRequest struct {
 	Position   PullPosition
 	Catalog    uint64 // of the last reply
 	WaitMillis uint32
+
+	Joins  bool   `wire:"optional"` // for PullBegin: prefer the time of the source's promotion
+	Digest []byte `wire:"optional"` // the SHA-256 of the StandbyCatalog that the target has
+	Number uint32 `wire:"optional"`
+	Module string `wire:"optional"` // PluginRelease.ModulePrefix
 }
 
 // PullPosition is a position in the snapshot or in the changes of a source.
@@ -229,6 +251,32 @@ type PullReply struct {
 	// a link, a collection of the link whose documents were restored from a backup.
 	Clusters []string
 	Restored string
+
+	// The remaining fields are for an exact standby, whose Batch is a StandbyBatch.
+	Exact bool `wire:"optional"` // for PullCheck: the source can serve one
+	// If the source was promoted from a standby of the target, it had the target's writes up to Received, and no
+	// others up to its own timestamp PromotedAt.
+	Received   uint64 `wire:"optional"`
+	PromotedAt uint64 `wire:"optional"`
+	// StandbyCatalog is compressed like Batch. Created is the number of a collection that begins at Position.
+	StandbyCatalog []byte `wire:"optional"`
+	Created        uint32 `wire:"optional"`
+	More           bool   `wire:"optional"` // further changes follow at once
+	Pending        bool   `wire:"optional"` // a definition has changed with a timestamp that has not come yet
+}
+
+// StandbyBatch has documents for an exact standby. Changes are in commit order, and the last commit may continue.
+type StandbyBatch struct {
+	Docs        []Document `wire:"items"`
+	Collections []uint32   `wire:"items"` // the number of each change's collection
+}
+
+// StandbyCatalog is what an exact standby follows of its primary's catalog.
+type StandbyCatalog struct {
+	Descriptors []Descriptor // of collections and views, as of the standby's position
+	Plugins     []PluginInfo
+	Access      *AccessState // nil: users do not follow the link
+	Warnings    []string     // what the standby lacks
 }
 
 // PullBatch has whole transactions, in commit order.

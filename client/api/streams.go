@@ -103,8 +103,9 @@ type MaterializedView struct {
 
 // States of a materialized view.
 const (
-	ViewBuilding = "building" // readers see the previous result, or an empty collection
-	ViewCurrent  = "current"  // it has every write that was acknowledged before the request
-	ViewBehind   = "behind"
-	ViewFailed   = "failed" // it keeps its last result until the cause is corrected
+	ViewBuilding   = "building" // readers see the previous result, or an empty collection
+	ViewCurrent    = "current"  // it has every write that was acknowledged before the request
+	ViewBehind     = "behind"
+	ViewFailed     = "failed"     // it keeps its last result until the cause is corrected
+	ViewReplicated = "replicated" // an exact standby gets its rows from the primary
 )

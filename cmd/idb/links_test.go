@@ -25,6 +25,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/cmd/internal/delay"
 )
@@ -239,6 +240,31 @@ func TestLinkWithClientCertificates(t *testing.T) {
 		link, err := primary.Link(ctx, "dr")
 		return err == nil && link.State == api.LinkFailing
 	})
+}
+
+func TestStandbyFollowsUsers(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	primary, standby := startDevProcess(t, "--secure"), startDevProcess(t, "--secure")
+	must(t, primary.CreateUser(ctx, "ada", "the password of ada", "admin"))
+	must(t, primary.CreateUser(ctx, "bob", "the password of bob"))
+	create := []string{"link", "create", "dr", "--source", primary.url, "--wait", "1m", "--users"}
+	standby.says(t, 2, "needs --standby", create...)
+	standby.says(t, 0, "log in to it as to the source", append(create, "--standby")...)
+
+	trust := client.WithTLS(certs.Files{CA: filepath.Join(standby.dir, "certs/ca.pem")})
+	db, err := client.Dial(ctx, standby.addr, trust, client.WithUser("ada", "the password of ada"))
+	must(t, err)
+	defer db.Close()
+	if err := db.DropUser(ctx, "bob"); err == nil || !strings.Contains(err.Error(), "standby") {
+		t.Errorf("a standby drops a user of its primary: %v", err)
+	}
+	must(t, primary.DropUser(ctx, "bob"))
+	_, err = db.AwaitLink(ctx, primary.DB, "dr")
+	must(t, err)
+	if users, _, err := db.Users(ctx); err != nil || len(users) != 2 || users[0].Name != "ada" || users[1].Name != "admin" {
+		t.Errorf("the standby has the users %v, %v", users, err)
+	}
 }
 
 func TestSwitchoverComparesFirst(t *testing.T) {

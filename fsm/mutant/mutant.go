@@ -436,11 +436,20 @@ const (
 
 // Linked clusters.
 const (
-	LinkEcho           Name = "link-echo"            // a change that a cluster already has is stored and forwarded again
-	LinkTombstoneEarly Name = "link-tombstone-early" // a tombstone is collected before every peer has passed it
-	LinkEqualUnlisted  Name = "link-equal-unlisted"  // of two concurrent increments with equal results, one is lost without a conflict
-	LinkExpiryWins     Name = "link-expiry-wins"     // the expiry of a stale copy deletes a renewed document
-	LinkReordered      Name = "link-reordered"       // a target divides a backlog inside one commit of the source's capture
-	LinkUnconfirmed    Name = "link-unconfirmed"     // deletes from before a link are applied without confirmation
-	LinkDuplicate      Name = "link-duplicate"       // increments that arrive twice are counted twice
+	LinkEcho             Name = "link-echo"              // a change that a cluster already has is stored and forwarded again
+	LinkTombstoneEarly   Name = "link-tombstone-early"   // a tombstone is collected before every peer has passed it
+	LinkEqualUnlisted    Name = "link-equal-unlisted"    // of two concurrent increments with equal results, one is lost without a conflict
+	LinkExpiryWins       Name = "link-expiry-wins"       // the expiry of a stale copy deletes a renewed document
+	LinkReordered        Name = "link-reordered"         // a target divides a backlog inside one commit of the source's capture
+	LinkUnconfirmed      Name = "link-unconfirmed"       // deletes from before a link are applied without confirmation
+	StandbyPartialCommit Name = "standby-partial-commit" // a standby applies the part of a commit that a page has
+	StandbyUncut         Name = "standby-uncut"          // a page of changes passes a change of the catalog
+	StandbyCopyVisible   Name = "standby-copy-visible"   // a standby copies a collection under its real name
+	StandbyClockBehind   Name = "standby-clock-behind"   // a standby stores documents that its clock has not reached
+	StandbyKeepsNothing  Name = "standby-keeps-nothing"  // a former primary does not store its unreplicated writes
+	StandbyAppliedEarly  Name = "standby-applied-early"  // a standby with a backlog reports that it has caught up
+	LinkEventsMerged     Name = "link-events-merged"     // two events of one version are merged by field
+	LinkDropDeletes      Name = "link-drop-deletes"      // the documents of a copy that was dropped without a link count as deleted
+	StandbyAdoptsOwn     Name = "standby-adopts-own"     // a former primary keeps its unreplicated writes in its collections
+	LinkDuplicate        Name = "link-duplicate"         // increments that arrive twice are counted twice
 )

@@ -18,11 +18,12 @@ const (
 	Clone                     // to an empty collection, as for $out
 	Branch                    // to a branch
 	Link                      // to the target of a link
+	Standby                   // to an exact standby
 	purposes
 )
 
 func (p Purpose) String() string {
-	return [...]string{"restore", "import", "live import", "clone", "branch", "link"}[p]
+	return [...]string{"restore", "import", "live import", "clone", "branch", "link", "standby"}[p]
 }
 
 // Decision is what a copy does with one part of a definition. The zero value is invalid.
@@ -61,11 +62,11 @@ func Exclude(what string) Decision { return Decision{exclude, what} }
 
 // Rule has the decisions about one part of a definition.
 type Rule struct {
-	Restore, Import, LiveImport, Clone, Branch, Link Decision
+	Restore, Import, LiveImport, Clone, Branch, Link, Standby Decision
 }
 
 // Always returns the rule that has one decision for all purposes.
-func Always(d Decision) Rule { return Rule{d, d, d, d, d, d} }
+func Always(d Decision) Rule { return Rule{d, d, d, d, d, d, d} }
 
 // Except returns the rule with another decision for one purpose.
 func (r Rule) Except(p Purpose, d Decision) Rule {
@@ -77,7 +78,7 @@ func (r Rule) Except(p Purpose, d Decision) Rule {
 func (r Rule) For(p Purpose) Decision { return *r.of(p) }
 
 func (r *Rule) of(p Purpose) *Decision {
-	return [purposes]*Decision{&r.Restore, &r.Import, &r.LiveImport, &r.Clone, &r.Branch, &r.Link}[p]
+	return [purposes]*Decision{&r.Restore, &r.Import, &r.LiveImport, &r.Clone, &r.Branch, &r.Link, &r.Standby}[p]
 }
 
 // Check returns an error unless the rule decides for every purpose.

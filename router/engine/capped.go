@@ -205,11 +205,15 @@ func (s *Session) tail(ctx context.Context, req *api.FindRequest) (*api.FindPage
 	deadline, next := PollDeadline(ctx, req.WaitMillis), *req
 	next.MaxDocs = min(cmp.Or(req.MaxDocs, tailPage), tailPage)
 	for {
+		arrived, err := s.e.arrived(ctx)
+		if err != nil {
+			return nil, s.toError(err)
+		}
 		closed, e := s.e.Feeds.Now(ctx)
 		if e != nil {
 			return nil, e
 		}
-		page, e := s.readTail(ctx, next, closed)
+		page, e := s.readTail(ctx, next, min(closed, arrived))
 		if e != nil {
 			return nil, e
 		}
@@ -222,6 +226,21 @@ func (s *Session) tail(ctx context.Context, req *api.FindRequest) (*api.FindPage
 		}
 		next.Cursor = page.Cursor
 	}
+}
+
+// arrived returns the position up to which no further documents come from other clusters.
+func (r *Engine) arrived(ctx context.Context) (hlc.Timestamp, error) {
+	limit := hlc.Max
+	for i := range r.parts {
+		if arrived := r.parts[i].Arrived; arrived != nil {
+			at, err := arrived(ctx)
+			if err != nil {
+				return 0, err
+			}
+			limit = min(limit, at)
+		}
+	}
+	return limit, nil
 }
 
 // readTail returns the next documents whose positions are at most a closed timestamp. It reads them at a later

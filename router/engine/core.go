@@ -14,9 +14,11 @@ func corePolicies() []PolicyKind {
 	last := definition.Always(definition.CarryLast)
 	// A branch fills its copies under temporary names, which only the nodes can read.
 	first := definition.Always(definition.CarryFirst).Except(definition.Branch, definition.CarryLast)
+	noCopies := definition.Exclude("a key vault, whose keys must have no other copies (use idb vault export)")
 	vault := last.
 		Except(definition.Branch, definition.Exclude("a key vault")).
-		Except(definition.Link, definition.Exclude("a key vault, whose keys must have no other copies (use idb vault export)"))
+		Except(definition.Link, noCopies).
+		Except(definition.Standby, noCopies)
 	return []PolicyKind{
 		{Name: api.PolicySchema, Check: checkSchema, Copies: last},
 		{Name: api.PolicyAccess, Check: checkAccessPolicy, Copies: first},

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/router/engine/jobs"
 	"github.com/impossibledb/idb/router/engine/sample"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // Feature is everything that a package adds to a node. Its registration fails if a required property is unset.
@@ -43,6 +44,8 @@ type Parts struct {
 	ReservesLabel func(label string) bool
 	// Reads returns the collections that the feature reads, so that insights do not call them unused.
 	Reads func(*placement.View) []string
+	// Arrived returns a timestamp up to which all documents that another cluster has created are here, or hlc.Max.
+	Arrived func(context.Context) (hlc.Timestamp, error)
 	// Sweep drops what the feature no longer needs. Every node calls it now and then.
 	Sweep func(context.Context)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 var purposes = []definition.Purpose{
-	definition.Restore, definition.Import, definition.LiveImport, definition.Clone, definition.Branch, definition.Link,
+	definition.Restore, definition.Import, definition.LiveImport, definition.Clone, definition.Branch, definition.Link, definition.Standby,
 }
 
 // What a copy does with a field of a descriptor.
@@ -106,6 +106,7 @@ func TestCopyRulesOfPolicies(t *testing.T) {
 	want := map[string]string{
 		"branch, link": "ignored", "indexing, link": "ignored", "expansion, link": "reported", "materialized, branch": "reported",
 		"materialized, clone": "excluded", "materialized, link": "excluded", "keyVault, branch": "excluded", "keyVault, link": "excluded",
+		"keyVault, standby": "excluded",
 	}
 	got, rules := map[string]string{}, feature.CopyRules()
 	for kind := range rules {

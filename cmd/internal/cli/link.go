@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
@@ -56,6 +58,7 @@ A rule is merge, lww or prefer:CLUSTER; for a field also counter, set, min or ma
 				a.linkCreate, source(),
 				&cli.BoolFlag{Name: "two-way", Usage: "also create the link in the other direction"},
 				&cli.BoolFlag{Name: "standby", Usage: "make this cluster a read-only standby"},
+				&cli.BoolFlag{Name: "users", Usage: "replace this standby's users and roles with those of the source"},
 				&cli.StringFlag{Name: "source-name", Usage: "`NAME` of the source in rules and conflicts"},
 				&cli.StringFlag{Name: "target-name", Usage: "`NAME` of this cluster in rules and conflicts"},
 				&cli.StringSliceFlag{Name: "rule", Usage: "`COLLECTION:[FIELD=]RULE` for concurrent writes (repeatable)"},
@@ -79,8 +82,13 @@ A rule is merge, lww or prefer:CLUSTER; for a field also counter, set, min or ma
 			command("forget", "CLUSTER", "stop keeping tombstones for a cluster",
 				"Use it for a cluster that is gone for good. That cluster cannot link to this one again.", "eu", a.withName((*client.DB).ForgetCluster)),
 			command("parked", "NAME", "list or retry the changes that this cluster has rejected",
-				"Prints one line of JSON for each parked change. With --retry, the exit code is 9 if some stay.", "shop --retry", a.onStream(a.linkParked),
-				&cli.BoolFlag{Name: "retry", Usage: "first apply those that are now accepted"}),
+				"Prints one line of JSON for each parked change. With --retry, the exit code is 9 if some stay.\n"+
+					"A former primary lists the writes that had not reached its successor.", "shop --retry", a.onStream(a.linkParked),
+				&cli.BoolFlag{Name: "retry", Usage: "first apply those that are now accepted"},
+				&cli.BoolFlag{Name: "discard", Usage: "delete the writes that a former primary has kept aside, and print nothing"}),
+			command("reseed", "NAME", "copy all collections to this standby again",
+				`Readers see the old collections until the copy is complete. A standby whose link merges becomes
+an exact one: collections that only it has are dropped. idb link status shows the progress.`, "dr", a.withName((*client.DB).ReseedLink)),
 			command("verify", "NAME", "compare the documents of both sides",
 				`Compares the linked documents by digests, while both clusters accept writes. Prints one line
 of JSON for each document that is missing here, extra or different; the exit code is then 1.`, "shop", a.onStream(a.linkVerify)),
@@ -91,7 +99,7 @@ interrupted, run it again.`,
 				"dr --source 10.1.0.1:7400", a.linkSwitchover, source(), targetAddr(), certificate("source", "the former primary"), key("source"),
 				&cli.BoolFlag{Name: "ignore-warnings", Usage: "proceed although the link does not replicate everything, and compare nothing"}),
 			command("promote", "", "make this standby writable at once",
-				"Use it when the primary is lost. Writes that have not arrived are missing until it returns.", "", a.onDB(a.linkPromote)),
+				"Use it when the primary is lost. Writes that have not arrived are missing.", "", a.onDB(a.linkPromote)),
 			command("demote", "", "make this cluster read-only",
 				"The cluster rejects all writes, except those of its links, until it is promoted.", "", a.onDB(a.linkDemote)),
 		},
@@ -160,7 +168,7 @@ func linkSpec(c *cli.Context) (client.LinkSpec, error) {
 	spec := client.LinkSpec{
 		Source:     client.LinkSource{Addresses: splitAddresses(c.String("source-addr"))},
 		SourceName: c.String("source-name"), TargetName: c.String("target-name"),
-		All: len(names) == 0, Standby: c.Bool("standby"), NoDefinitions: c.Bool("no-definitions"),
+		All: len(names) == 0, Standby: c.Bool("standby"), Users: c.Bool("users"), NoDefinitions: c.Bool("no-definitions"),
 	}
 	absence, ok := parseLifetime(c.String("max-absence"))
 	switch {
@@ -168,6 +176,8 @@ func linkSpec(c *cli.Context) (client.LinkSpec, error) {
 		return spec, exit.Usagef("%s: --max-absence %q: expected a duration of at least 1s, such as 12h or 7d", c.Command.HelpName, c.String("max-absence"))
 	case spec.Standby && c.Bool("two-way"):
 		return spec, exit.Usagef("%s: --standby and --two-way are mutually exclusive", c.Command.HelpName)
+	case spec.Users && !spec.Standby:
+		return spec, exit.Usagef("%s: --users needs --standby", c.Command.HelpName)
 	case c.IsSet("target-addr") && !c.Bool("two-way"):
 		return spec, exit.Usagef("%s: --target-addr needs --two-way", c.Command.HelpName)
 	case c.IsSet("source-cert") && !c.Bool("two-way"):
@@ -238,17 +248,49 @@ func (a *app) linkCreate(c *cli.Context) error {
 			}
 		}
 		a.say("created link %s", name)
+		if link, err := db.Link(ctx, name); err == nil && spec.Standby && !link.Spec.Exact {
+			a.say("the standby is not an exact copy, and merges the source's writes (see docs/disaster-recovery.md)")
+		}
+		if isOpen(ctx, db) && !isOpen(ctx, source) {
+			a.say("warning: the source has users and this cluster has none, so every client can read all that it receives")
+		}
 		if !c.IsSet("wait") {
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(c.Context, c.Duration("wait"))
 		defer cancel()
 		err := a.awaitLink(ctx, db, source, name)
+		if spec.Users && isLoggedOut(err) {
+			err = a.awaitAsSourceUser(ctx, c, source, name)
+		}
 		if err == nil && c.Bool("two-way") {
 			err = a.awaitLink(ctx, source, db, name)
 		}
 		return err
 	})
+}
+
+// isOpen reports whether a cluster is known to have no users.
+func isOpen(ctx context.Context, db *client.DB) bool {
+	users, _, err := db.Users(ctx)
+	return err == nil && len(users) == 0
+}
+
+func isLoggedOut(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && e.Code == api.CodeNotLoggedIn
+}
+
+// awaitAsSourceUser logs in again, after the source's users have replaced the standby's. They follow the first copy, so
+// that is complete even if the login fails.
+func (a *app) awaitAsSourceUser(ctx context.Context, c *cli.Context, source *client.DB, name string) error {
+	a.say("the standby has its first copy, and the users of the source")
+	err := a.withStream(c, func(_ context.Context, db *client.DB) error { return a.awaitLink(ctx, db, source, name) })
+	if isLoggedOut(err) {
+		a.say("log in to it as to the source; idb link status shows when it has caught up")
+		return nil
+	}
+	return err
 }
 
 // awaitLink waits for the first copy, and says if the target has not applied all of it.

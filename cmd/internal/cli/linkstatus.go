@@ -83,6 +83,9 @@ func (a *app) linkStatus(ctx context.Context, c *cli.Context, db *client.DB) err
 		show("link", "%s, %s, lag %v", l.Name, l.State, linkLag(&l))
 		show("source", "%s at %s", cmp.Or(l.Spec.SourceName, l.SourceCluster), strings.Join(l.Addresses, ","))
 		show("applied", "up to %s; %s, %d parked", linkTime(l.Applied), display.Plural(int(l.Changes), "change"), l.Parked)
+		if l.Spec.Standby {
+			show("standby", "%s", standbyText(&l.Spec))
+		}
 		if l.Spec.All {
 			show("collection", "all")
 		}
@@ -99,6 +102,16 @@ func (a *app) linkStatus(ctx context.Context, c *cli.Context, db *client.DB) err
 	return nil
 }
 
+func standbyText(spec *client.LinkSpec) string {
+	switch {
+	case spec.Users:
+		return "exact, with users"
+	case spec.Exact:
+		return "exact"
+	}
+	return "merging"
+}
+
 func linkCollectionText(c client.LinkCollection) string {
 	parts := append([]string{display.Printable(c.Name)}, c.Rules...)
 	if c.Owner != "" {
@@ -111,6 +124,12 @@ func linkCollectionText(c client.LinkCollection) string {
 }
 
 func (a *app) linkParked(ctx context.Context, c *cli.Context, db *client.DB) (err error) {
+	if c.Bool("discard") && c.Bool("retry") {
+		return exit.Usagef("%s: --discard and --retry are mutually exclusive", c.Command.HelpName)
+	}
+	if c.Bool("discard") {
+		return db.DiscardParked(ctx, c.Args().First())
+	}
 	var left uint64
 	if c.Bool("retry") {
 		if left, err = db.RetryParked(ctx, c.Args().First()); err != nil {
@@ -169,6 +188,8 @@ func (k *checkup) checkLinks(ctx context.Context, db *client.DB, collections []c
 			k.add(ruleLinks, finding{fmt.Sprintf("link %s is failing: %s", l.Name, l.Error), "idb link status " + l.Name})
 		case l.State == api.LinkPaused:
 			k.add(ruleLinks, finding{fmt.Sprintf("link %s is paused", l.Name), "idb link resume " + l.Name})
+		case l.State == api.LinkPromoting:
+			k.add(ruleLinks, finding{fmt.Sprintf("the promotion that ends link %s was interrupted", l.Name), "idb link promote"})
 		case linkLag(&l) >= linkLagWarning:
 			k.add(ruleLinks, finding{fmt.Sprintf("link %s is %v behind its source", l.Name, linkLag(&l).Round(time.Second)), "idb link status " + l.Name})
 		}

@@ -85,8 +85,9 @@ func (d *evaluatedDoc) takesTime(w *api.WriteItem) bool {
 // evaluatedDocs lists the documents of one collection that have to be evaluated. writes has the index of
 // each document in its part.
 func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll *placement.Collection, rules *access.Rules, c *api.TxnCollection, writes map[string]int) ([]*evaluatedDoc, *api.Error) {
-	set, hooks := unique.SetOf(coll), t.r.Hooks.For(coll, hook.WriterOf(ctx).Origin)
-	reachable := t.relate(v, coll, c)
+	origin := hook.WriterOf(ctx).Origin
+	set, hooks := unique.SetOf(coll), t.r.Hooks.For(coll, origin)
+	reachable := origin != hook.Standby && t.relate(v, coll, c)
 	var docs []*evaluatedDoc
 	var byID map[string]*evaluatedDoc
 	for i := range c.Writes {
@@ -96,7 +97,8 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 			return nil, nil
 		}
 		changesValues := set != nil && (len(hooks) > 0 || !KeepsUniqueValues(w, set))
-		if rules == nil && !changesValues && !w.FullLanguage && !ChangesReferences(coll, w) && (!reachable || w.Op == api.OpDelete) && hooks.Passes(ctx, coll, w) {
+		changesReferences := origin != hook.Standby && ChangesReferences(coll, w)
+		if rules == nil && !changesValues && !w.FullLanguage && !changesReferences && (!reachable || w.Op == api.OpDelete) && hooks.Passes(ctx, coll, w) {
 			continue
 		}
 		if byID == nil {

@@ -376,7 +376,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 	if len(t.req.Label) > api.MaxLabelBytes {
 		return api.Refuse(api.CodeBadRequest, "the transaction's label has %d bytes, at most %d are allowed", len(t.req.Label), api.MaxLabelBytes)
 	}
-	label := string(t.req.Label)
+	label, origin := string(t.req.Label), hook.WriterOf(ctx).Origin
 	t.items = items
 	noCoordinator := true
 	var docs []*evaluatedDoc
@@ -454,7 +454,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 				return e
 			}
 			w.FullLanguage = check.FullLanguage
-			if w.Op == api.OpRestore || w.RestoreCreatedAt != 0 && hook.WriterOf(ctx).Origin != hook.Revert {
+			if w.Op == api.OpRestore || w.RestoreCreatedAt != 0 && origin != hook.Revert && origin != hook.Standby {
 				return api.Refuse(api.CodeBadRequest, "%s: a transaction restores nothing (read the version, then put it)", router.Subject{Collection: c.Name, ID: w.ID})
 			}
 			p := router.PartitionOf(v, coll, w.ID)

@@ -2,9 +2,12 @@ package feed
 
 import (
 	"context"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -84,4 +87,50 @@ func (r *Reader) ReadNames(ctx context.Context, names Names, req *api.WatchReque
 	w := r.newWatch(req, nil)
 	w.scope = names.scope()
 	return w.page(ctx)
+}
+
+// AwaitIDs returns when some collections or the catalog may have changed after a timestamp, or after a wait.
+func (r *Reader) AwaitIDs(ctx context.Context, v *placement.View, of []placement.CollectionID, after hlc.Timestamp, wait time.Duration) {
+	r.awaitChanged(ctx, v, of, after, wait)
+}
+
+// CloseCatalog returns the present timestamp, and a view that has every change of the catalog up to it.
+func (r *Reader) CloseCatalog(ctx context.Context) (hlc.Timestamp, *placement.View, *api.Error) {
+	now := r.Opts.Clock.Now()
+	if _, e := r.closeJournal(ctx, now); e != nil {
+		return 0, nil, e
+	}
+	v, err := r.Opts.Placement.Refresh(ctx) // the journal has no indexes
+	if err != nil {
+		return 0, nil, r.ToReadError(err, router.Subject{})
+	}
+	return now, v, nil
+}
+
+// ReadIDs is Changes for some collections, whatever their names and policies are. The request needs To.
+func (r *Reader) ReadIDs(ctx context.Context, of []placement.CollectionID, req *api.ChangesRequest) (*api.ChangesPage, *api.Error) {
+	q := fsm.ChangesQuery{Of: of, From: fsm.AfterChanges(hlc.Timestamp(req.After)), To: hlc.Timestamp(req.To)}
+	var backoff router.Backoff
+	for {
+		v, e := r.ReadyView()
+		if e == nil && len(req.From) > 0 {
+			q.From, e = decodeToken(v, req.From)
+		}
+		if e != nil {
+			return nil, e
+		}
+		limit, groups := int(req.MaxChanges), len(v.Groups)
+		q.Epoch, q.Limit, q.MaxBytes = v.Epoch, limit/groups+8, max(int(req.MaxBytes)/groups, 1)
+		var pages []*fsm.ChangesPage
+		if len(of) > 0 {
+			pages, e = r.groupChanges(ctx, v, &changesRequest{ChangesQuery: q}, router.Subject{Collection: "changes"})
+		}
+		if e == nil {
+			page, _, _ := mergeChanges(v, pages, req, q, limit)
+			return page, nil
+		}
+		if !r.RefreshStale(ctx, e, false, &backoff) {
+			return nil, e
+		}
+	}
 }

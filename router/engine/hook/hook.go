@@ -73,9 +73,9 @@ func Reject(format string, args ...any) error {
 type Chain []Hook
 
 // For returns the hooks that see the writes of an origin to a collection. The system database has none, but for
-// temporary collections.
+// temporary and read-only collections.
 func (c Chain) For(coll *placement.Collection, origin Origin) (applying Chain) {
-	if len(c) == 0 || !router.InDatabase("", coll.Name) && !api.IsTemporary(coll.Name) {
+	if len(c) == 0 || origin == Standby || !router.InDatabase("", coll.Name) && !api.IsTemporary(coll.Name) && !coll.Replica {
 		return nil
 	}
 	for _, h := range c {

@@ -15,17 +15,19 @@ type Origin uint8
 const (
 	User    Origin = iota // a client, or a job or plugin that acts for one
 	Link                  // a change that another cluster has made
-	Mirror                // Link, but the change must run no action of a reference, as on a standby
+	Mirror                // Link, but the change must run no action of a reference
 	Revert                // an earlier version that a revert writes again
 	Restore               // a document of a backup or a branch, which must be stored unchanged
 	View                  // a row of a materialized view
 	TTL                   // a delete by a TTL index or a cap
 	Cascade               // the action of a reference, in a write of another origin
 	Erasure               // a delete or an emptied event of an erasure
+	Standby               // a version that the primary of an exact standby has stored; no hook or reference sees it
+	Trigger               // a write of a plugin's trigger
 )
 
 // IsLink reports whether a write comes from another cluster.
-func (o Origin) IsLink() bool { return o == Link || o == Mirror }
+func (o Origin) IsLink() bool { return o == Link || o == Mirror || o == Standby }
 
 // Label returns the label of the origin's transactions, by which the readers of feeds know it, or "".
 func (o Origin) Label() string {

@@ -134,7 +134,7 @@ func (a *Advisor) Jobs(v *placement.View) (all []jobs.Job) {
 	defer a.mu.Unlock()
 	listed := map[placement.CollectionID]*job{}
 	for c := range v.Collections.WithIndexing() {
-		if settingsOf(c).Mode != api.IndexingAuto {
+		if settingsOf(c).Mode != api.IndexingAuto || v.Links.IsFrozen() { // a standby gets the indexes of its primary
 			continue
 		}
 		j := a.jobs[c.ID]

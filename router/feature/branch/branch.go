@@ -77,6 +77,9 @@ func checkBranch(ctx context.Context, s *engine.Session, raw doc.Raw) (collectio
 		if err := cmp.Or(s.Require(api.RightRead, name), s.Require(api.RightManage, target)); err != nil {
 			return "", "", err
 		}
+		if why := v.Links.ReadOnly(target); why != "" {
+			return "", "", api.Refuse(api.CodeWriteRejected, "%s: %s", target, why)
+		}
 		switch {
 		case engine.IsSystem(name) || v.ViewNamed(name) != nil:
 			return "", "", api.Refuse(api.CodeBadCollection, "%s: a branch cannot copy a view or a system collection", name)

@@ -277,7 +277,7 @@ func (x *erasure) awaitReaders(ctx context.Context) (hlc.Timestamp, error) {
 			}
 			if state := reply.Views[0].State; state == api.ViewFailed {
 				return 0, api.Refuse(api.CodeQueryFailed, "the materialized view %s has failed, and may have the person's data (rebuild or drop it, then run idb job resume)", view.Name)
-			} else if state == api.ViewCurrent {
+			} else if state == api.ViewCurrent || state == api.ViewReplicated {
 				break
 			}
 		}

@@ -21,6 +21,7 @@ type linkRecord struct {
 	Deleted    uint64 `json:"deleted"`
 	State      []byte `json:"state"`
 	Conflict   []byte `json:"conflict"`
+	Body       []byte `json:"body"`   // of a write that a standby has kept aside, or a part of it
 	Reason     string `json:"reason"` // of a parked change; it may name any document of its transaction
 }
 
@@ -36,7 +37,7 @@ func (x *erasure) isLinkCopy(v *fsm.Stored, superseded hlc.Timestamp) bool {
 	// While a link covers the collection, the current state is the tombstone or a later document.
 	linked := slices.ContainsFunc(x.view.Links.All, func(l placement.Link) bool {
 		_, covered := l.Settings(record.Collection)
-		return covered && l.Exists()
+		return covered && l.Merges()
 	})
 	return !linked && record.Deleted == 0 && x.isOfPerson(&record)
 }
@@ -64,6 +65,9 @@ func (x *erasure) isOfPerson(record *linkRecord) bool {
 	}
 	// The collection has never had a parked change, and its history may be shorter than that of the copies.
 	selected := func(body doc.Raw) bool { return x.isSelected(selectors, id, body) }
+	if len(record.Body) > 0 && doc.Check(record.Body, doc.Limits{Form: doc.Form2, MaxBytes: doc.Form2.MaxBytes(), MaxDepth: doc.Form2.MaxDepth()}) == nil {
+		return selected(record.Body)
+	}
 	return selected(nil) || slices.ContainsFunc(linkedBodies(record.State, record.Conflict), selected)
 }
 

@@ -4,15 +4,12 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
-	"github.com/impossibledb/idb/txn/hlc"
-	"github.com/impossibledb/idb/txn/session"
 )
 
 // closeTimeout bounds the attempt to tell a source that its link was dropped.
@@ -24,7 +21,7 @@ func authorize(user *engine.Session, action api.LinksAction) error {
 		return user.Require(api.RightOperate|api.RightMonitor, "")
 	case api.LinksConflicts, api.LinksResolve: // they need permissions on the collection
 		return nil
-	case api.LinksCreate: // a link writes to any collection, and makes the nodes connect to any address
+	case api.LinksCreate, api.LinksReseed: // a link writes to any collection, and makes the nodes connect to any address
 		return cmp.Or(user.Require(api.RightUsers, ""), user.Require(api.RightOperate, ""))
 	}
 	return user.Require(api.RightOperate, "")
@@ -47,11 +44,11 @@ func (s *Service) administer(ctx context.Context, user *engine.Session, req *api
 		}
 		return s.list(ctx, v, req.Name)
 	case api.LinksParked:
-		link, err := incoming(&v.Links, req.Name)
+		prefix, err := parkedPrefix(&v.Links, req.Name)
 		if err != nil {
 			return nil, err
 		}
-		reply, err := s.listParked(ctx, user, linkPrefix(link), req.After)
+		reply, err := s.listParked(ctx, user, prefix, req.After)
 		if err != nil {
 			return nil, err
 		}
@@ -65,7 +62,11 @@ func (s *Service) administer(ctx context.Context, user *engine.Session, req *api
 	case api.LinksResolve:
 		return &api.LinksReply{}, s.resolve(ctx, user, req)
 	case api.LinksCreate:
-		err = s.create(ctx, v, req)
+		err = s.create(ctx, v, placement.Link{Name: req.Name, Spec: req.Spec})
+	case api.LinksReseed:
+		err = s.reseed(ctx, v, req.Name)
+	case api.LinksDiscard:
+		err = s.discard(ctx, v, req.Name)
 	case api.LinksDrop:
 		err = s.drop(ctx, v, req.Name)
 	case api.LinksPause:
@@ -77,7 +78,7 @@ func (s *Service) administer(ctx context.Context, user *engine.Session, req *api
 	case api.LinksDemote:
 		err = s.setStandby(ctx, "demote cluster", true)
 	case api.LinksRetry:
-		err = s.retry(ctx, req.Name)
+		err = s.retryMerging(ctx, v, req.Name)
 	case api.LinksForget:
 		err = s.forget(ctx, req.Name)
 	default:
@@ -136,86 +137,6 @@ func (s *Service) awaitFences(ctx context.Context, version uint64) (*placement.V
 	return v, nil
 }
 
-// create validates a link in both clusters before it changes either.
-func (s *Service) create(ctx context.Context, v *placement.View, req *api.LinksRequest) error {
-	link := placement.Link{Name: req.Name, Spec: req.Spec}
-	link.Spec.TargetName = cmp.Or(link.Spec.TargetName, ownName(v))
-	if err := checkLink(s.view(), &link); err != nil {
-		return err
-	}
-	if err := checkSource(v, &link); err != nil {
-		return err
-	}
-	conn, err := s.dial(ctx, &link.Spec.Source)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	var reply api.PullReply
-	call := func(action api.PullAction) error {
-		pull := &api.PullRequest{Protocol: api.LinkProtocol, Action: action, Cluster: v.ClusterID, Source: link.Cluster, Link: link.Name, Spec: link.Spec}
-		pull.Spec.Source = api.LinkSource{}
-		if err := conn.Call(ctx, api.KindPull, pull, &reply); err != nil {
-			return sourceError(&link, err)
-		}
-		link.Cluster, link.Spec.SourceName = reply.Cluster, reply.ClusterName
-		return cmp.Or(checkName("cluster ID", reply.Cluster), checkName("cluster", reply.ClusterName))
-	}
-	if err := call(api.PullCheck); err != nil {
-		return err
-	}
-	if _, err := s.add(ctx, link, true); err != nil {
-		return err
-	}
-	if err := s.checkJoining(ctx, v, &link, &reply); err != nil {
-		return err
-	}
-	if err := call(api.PullOpen); err != nil {
-		return err
-	}
-	if err := s.noteOpened(ctx, &link, reply.Through); err != nil {
-		return err
-	}
-	_, err = s.add(ctx, link, false)
-	return err
-}
-
-// sourceError names the source in its error. Codes of the connection must not look like this cluster's.
-func sourceError(link *placement.Link, err error) error {
-	code, advice := router.CodeOf(err), ""
-	if code == api.CodeUnsupported {
-		advice = " (its version does not support links)"
-	}
-	if code != api.CodeLinkRejected {
-		code = api.CodeLinkConnection
-	}
-	return api.Refuse(code, "link %s: the source at %s: %v%s", link.Name, strings.Join(link.Spec.Source.Addresses, ", "), err, advice)
-}
-
-// add adds one end of a link, and waits until its collections are captured. A dry run returns the view
-// that would result.
-func (s *Service) add(ctx context.Context, link placement.Link, dryRun bool) (*placement.View, error) {
-	v, err := s.refresh(ctx)
-	if err != nil {
-		return nil, err
-	}
-	link.ID = s.e.NewRequestID()
-	link.ID.Time = max(link.ID.Time, v.Journal.Latest()) // see copyDroppedAt
-	change := func(all *placement.Links) error { return s.addLink(v, all, link) }
-	command, err := s.edit(v, "", "", change)
-	if err != nil {
-		return nil, err
-	}
-	if preview, result := v.Preview(command); dryRun || result.Err() != nil {
-		return preview, result.Err()
-	}
-	if v, err = s.update(ctx, "create link", link.Name+" with cluster "+link.Cluster, change); err != nil {
-		return nil, err
-	}
-	// Later writes must count as writes: a counter would take an increment for its value before the link.
-	return v, s.awaitRunner(ctx, v.Links.Version)
-}
-
 // awaitRunner waits until the job runs a version of the links. An earlier runner can then commit nothing.
 func (s *Service) awaitRunner(ctx context.Context, version uint64) error {
 	return await(ctx, func() (bool, error) {
@@ -227,7 +148,7 @@ func (s *Service) awaitRunner(ctx context.Context, version uint64) error {
 func (s *Service) setState(ctx context.Context, action, name string, state placement.LinkState) error {
 	v, err := s.update(ctx, action, name, func(all *placement.Links) error {
 		link, err := incoming(all, name)
-		if err == nil {
+		if err == nil && link.State != placement.LinkPromoted { // it pulls nothing in either state
 			link.State = state
 		}
 		return err
@@ -240,14 +161,24 @@ func (s *Service) setState(ctx context.Context, action, name string, state place
 
 // drop ends a link at its target, or else at its source, whose target may be gone.
 func (s *Service) drop(ctx context.Context, v *placement.View, name string) error {
-	_, notIncoming := incoming(&v.Links, name)
+	target, notIncoming := incoming(&v.Links, name)
+	var isCopy bool
+	var err error
+	if notIncoming == nil && target.Spec.Exact {
+		if isCopy, err = s.hasJoined(ctx, target); err != nil {
+			return err
+		}
+	}
 	var dropped []placement.Link
-	_, err := s.update(ctx, "drop link", name, func(all *placement.Links) error {
+	_, err = s.update(ctx, "drop link", name, func(all *placement.Links) error {
 		dropped = nil
 		for i := range all.All {
 			if link := &all.All[i]; link.Name == name && link.Exists() && link.Outgoing == (notIncoming != nil) {
 				dropped = append(dropped, *link)
 				link.State, link.Spec.Source = placement.LinkDropped, api.LinkSource{}
+				if link.Spec.Exact {
+					link.Spec.Standby = isCopy && all.Standby // see isFormerCopy
+				}
 			}
 		}
 		if len(dropped) == 0 && !slices.ContainsFunc(all.All, func(l placement.Link) bool { return l.Name == name }) {
@@ -281,59 +212,47 @@ func (s *Service) release(ctx context.Context, self string, link *placement.Link
 	}
 }
 
-// promote makes the cluster writable. If it has followed a primary, it first notes that its documents may have
-// had migrations that its records lack.
-func (s *Service) promote(ctx context.Context, v *placement.View) error {
-	follows := func(l placement.Link) bool { return l.Spec.Standby && !l.Outgoing }
-	if v.Links.Standby && slices.ContainsFunc(v.Links.All, follows) {
-		_, e := s.node.Alter(ctx, &api.AlterRequest{Name: api.MigrationRecords, Action: api.AlterCreate})
-		if e != nil && e.Code != api.CodeCollectionExists {
-			return e
-		}
-		unverified := writeOf(api.PromotionRecord, encode(map[string]bool{"verified": false}))
-		err := s.node.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
-			_, err := tx.Write(ctx, api.MigrationRecords, unverified)
-			return err
-		})
-		if err == nil {
-			err = s.passSourceTime(ctx, v)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return s.setStandby(ctx, "promote cluster", false)
-}
-
-// passSourceTime gives all later writes greater timestamps than those that have arrived from a primary, whose
-// clock may be ahead. The positions of events are timestamps.
-func (s *Service) passSourceTime(ctx context.Context, v *placement.View) error {
-	p, _, err := s.loadProgress(ctx)
-	if err != nil {
-		return err
-	}
-	for i := range v.Links.All {
-		if link := &v.Links.All[i]; link.Spec.Standby && !link.Outgoing {
-			pull := p.Pulls[linkPrefix(link)]
-			s.e.Opts.Clock.Observe(hlc.Timestamp(max(pull.Applied, pull.Position.Time)))
-		}
-	}
-	_, err = s.snapshot(ctx) // every shard group closes this node's time
-	return err
-}
-
 func (s *Service) setStandby(ctx context.Context, action string, standby bool) error {
 	_, err := s.update(ctx, action, "", func(all *placement.Links) error {
-		if standby && coverageOf(all).isEmpty() {
+		if standby && !hasLinks(all) {
 			return api.Refuse(api.CodeLinkNotFound, "a cluster without links cannot become a standby (see idb link create)")
 		}
-		all.Standby = standby
+		if all.Standby = standby; !standby {
+			forgetFormerCopies(all)
+		}
 		return nil
 	})
 	return err
 }
 
-// retry has the job retry the parked changes, and waits for that.
+// retryMerging rejects the retry of what an exact standby has kept aside.
+func (s *Service) retryMerging(ctx context.Context, v *placement.View, name string) error {
+	if !keepsAside(&v.Links, name) {
+		return s.retry(ctx, name)
+	}
+	if kept, err := s.count(ctx, asidePrefix(name)); err != nil || kept == 0 {
+		return err
+	}
+	return api.Refuse(api.CodeLinkRejected, "link %s: an exact standby never applies the writes that it has kept aside "+
+		"(repeat those that you need at the primary, then run idb link parked --discard)", name)
+}
+
+func (s *Service) discard(ctx context.Context, v *placement.View, name string) error {
+	if keepsAside(&v.Links, name) {
+		_, err := s.update(ctx, "discard parked changes", name, func(*placement.Links) error { return nil }) // for the audit log
+		if err != nil {
+			return err
+		}
+		return s.deleteRecords(ctx, asidePrefix(name))
+	}
+	link, err := incoming(&v.Links, name)
+	if err != nil {
+		return err
+	}
+	return rejected(link, "its parked changes can only be retried, or the clusters would differ")
+}
+
+// retry has the job retry the parked changes, or reseed an exact standby, and waits for that.
 func (s *Service) retry(ctx context.Context, name string) error {
 	var link *placement.Link
 	_, err := s.update(ctx, "retry link", name, func(all *placement.Links) (err error) {

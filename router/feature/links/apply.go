@@ -251,6 +251,9 @@ func (p *puller) joinChange(b *batch, c *change, g *group) (bool, error) {
 		return false, errUnconfirmed
 	}
 	if changed {
+		if err := p.checkEvent(c, before); err != nil {
+			return false, err
+		}
 		b.change(c.Key, g)
 		if e.Oversize || !b.setState(e, joined) && !b.setState(e, joined.Compact()) {
 			return false, api.Refuse(api.CodeDocumentTooLarge, "%s: the document is too large for a link (make it smaller, and retry)", subject)

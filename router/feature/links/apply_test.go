@@ -108,6 +108,8 @@ func TestRetryOfPermutedUniqueValues(t *testing.T) {
 						eu.write(collection + "/" + docs[i])
 					}
 					eu.must(eu.alter(uniqueIndex(collection, "place")))
+					_, e := eu.node.AwaitIndex(t.Context(), collection, "place_1") // the target drops an index that is still building
+					eu.must(e)
 					return docs
 				}
 				want := fill("items", 0)

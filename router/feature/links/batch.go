@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/merge"
@@ -51,7 +52,7 @@ type batch struct {
 	entries  map[string]*entry // by stateKey
 
 	// The next commit.
-	origin    hook.Origin   // Link or Mirror
+	origin    hook.Origin   // Link, Mirror or Standby
 	id        api.RequestID // zero: a new one; otherwise it holds locks
 	changed   []string      // keys of entries
 	bytes     int
@@ -137,7 +138,7 @@ func (b *batch) commit(ctx context.Context) error {
 		records.Writes = append(records.Writes, writeOf(id, b.records[id]))
 	}
 	req := &api.CommitRequest{
-		ID: cmp.Or(b.id, r.db.NewRequestID()), Born: r.born, Attempt: 1, Locked: b.id != api.RequestID{},
+		ID: cmp.Or(b.id, r.db.NewRequestID()), Born: r.born, Attempt: 1, TimeoutMillis: b.timeoutMillis(), Locked: b.id != api.RequestID{},
 		Label: []byte(b.origin.Label()), Collections: append([]api.TxnCollection{records}, b.documents...),
 	}
 	if writes := b.stateWrites(); len(writes) > 0 {
@@ -156,6 +157,18 @@ func (b *batch) commit(ctx context.Context) error {
 	}
 	*b = batch{r: r, progress: b.progress, entries: b.entries, records: map[string][]byte{}}
 	return nil
+}
+
+// timeoutMillis lets a standby commit a transaction that its primary has had a minute for. 0 is the default.
+func (b *batch) timeoutMillis() uint32 {
+	writes := 0
+	for i := range b.documents {
+		writes += len(b.documents[i].Writes)
+	}
+	if writes > pageDocs {
+		return uint32(time.Minute.Milliseconds())
+	}
+	return 0
 }
 
 func (b *batch) stateWrites() (writes []api.WriteItem) {

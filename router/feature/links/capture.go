@@ -29,10 +29,10 @@ type coverage struct {
 	Names []string `json:"names"` // sorted
 }
 
-// coverageOf returns the collections of all links, in either direction.
+// coverageOf returns the collections of all links that merge, in either direction.
 func coverageOf(links *placement.Links) (c coverage) {
 	for i := range links.All {
-		if link := &links.All[i]; link.Exists() {
+		if link := &links.All[i]; link.Merges() {
 			c.All = c.All || link.Spec.All
 			for _, collection := range link.Spec.Collections {
 				c.add(collection.Name)
@@ -119,6 +119,11 @@ func (r *runner) captureThrough(ctx context.Context, at uint64) error {
 func (r *runner) cover(ctx context.Context) error {
 	if r.progress.Version == r.links.Version {
 		return nil
+	}
+	if coverageOf(r.links).isEmpty() { // the capture rests, as it does without any link
+		b := r.newBatch()
+		b.progress.Version = r.links.Version
+		return b.commit(ctx)
 	}
 	at, err := r.snapshot(ctx)
 	if err != nil {

@@ -36,3 +36,14 @@ func decompress(b []byte) ([]byte, error) {
 	defer r.Close()
 	return io.ReadAll(io.LimitReader(r, api.MaxFrameBytes))
 }
+
+// decodeCompressed leaves the message empty if there are no bytes.
+func decodeCompressed(compressed []byte, m api.Message) error {
+	if len(compressed) == 0 {
+		return nil
+	}
+	if encoded, err := decompress(compressed); err != nil || api.Decode(encoded, m) != nil {
+		return errDamaged
+	}
+	return nil
+}

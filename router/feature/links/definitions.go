@@ -119,7 +119,10 @@ func (p *puller) differences() (all []string) {
 }
 
 func (p *puller) warnings() []string {
-	all := slices.Concat(p.omitted, slices.Sorted(maps.Values(p.failures)), p.differences())
+	return cleanWarnings(slices.Concat(p.omitted, slices.Sorted(maps.Values(p.failures)), p.differences()))
+}
+
+func cleanWarnings(all []string) []string {
 	all = all[:min(len(all), maxWarnings)]
 	for i := range all {
 		all[i] = audit.Clean(all[i], 500)

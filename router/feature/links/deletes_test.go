@@ -1,6 +1,7 @@
 package links
 
 import (
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // cascade makes the field user of a collection reference the collection users.
@@ -218,6 +220,42 @@ func TestRenewalWinsAgainstExpiry(t *testing.T) {
 			each.has("items", renewed)
 			if all := each.do(api.LinksRequest{Action: api.LinksConflicts}).Conflicts; len(all) != 1 || all[0].Document != "closed" {
 				t.Errorf("%s has the conflicts %+v", each.name, all)
+			}
+		}
+	})
+}
+
+func TestEventsAreNeverMerged(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		appendEvent := func(to *cluster, stream, data string) {
+			event := api.NewEvent{Type: "t", Data: routertest.Value(t, data)}
+			to.must(to.node.Transact(t.Context(), session.Options{}, func(tx *session.Tx) error {
+				_, err := tx.Append(t.Context(), "items", &api.StreamAppend{Stream: stream, AnyVersion: true, Events: []api.NewEvent{event}})
+				return err
+			}))
+		}
+		for _, each := range c {
+			each.must(each.alter(api.AlterRequest{Name: "items", Action: api.AlterCreateStreams}))
+			appendEvent(each, "both", `{"`+each.name+`":1}`)
+		}
+		appendEvent(us, "only", `{}`)
+		owned := eu.bodies("items")
+		twoWay(eu, us, items(api.LinkCollection{Owner: "eu"}))
+		w.settle()
+		if got := eu.bodies("items"); !maps.Equal(got, owned) || eu.status(us).Parked != 2 || us.status(eu).Parked != 1 {
+			t.Fatalf("the owner has the events %v, and the links are %+v and %+v", got, eu.status(us), us.status(eu))
+		}
+
+		// The manual's remedy.
+		eu.do(api.LinksRequest{Action: api.LinksDrop, Name: "us"})
+		us.do(api.LinksRequest{Action: api.LinksDrop, Name: "eu"})
+		us.must(us.alter(api.AlterRequest{Name: "items", Action: api.AlterDrop}))
+		twoWay(eu, us, items(api.LinkCollection{Owner: "eu"}))
+		w.settle()
+		for _, pair := range [][2]*cluster{{eu, us}, {us, eu}} {
+			if got := pair[0].bodies("items"); !maps.Equal(got, owned) || pair[0].status(pair[1]).Parked > 0 {
+				t.Errorf("%s has the events %v, and the link %+v", pair[0].name, got, pair[0].status(pair[1]))
 			}
 		}
 	})

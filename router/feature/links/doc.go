@@ -41,10 +41,29 @@
 //
 // Read-only collections (Collection.Replica) are derived from the links, fenced like a policy, and enforced by a
 // hook. A link's commit runs no reference action in them (commit.ActionLimits), because the capture would take its
-// results for local writes. A promotion only lifts that. The link keeps pulling, so the unreplicated writes of a
-// former primary arrive when it returns.
+// results for local writes. The promotion of a merging standby only lifts that, and its link keeps pulling.
 //
 // Merge functions (merges.go) run at one cluster, as a job that follows the conflict records. It commits the result
 // as a local write, together with the record's removal. The ancestor is the newest earlier merge state that all sides
 // had seen.
+//
+// # Exact standbys
+//
+// An exact link has no states and no capture. Its source reads the changes of the collections themselves, by number,
+// under a history lease. Its target commits them with the origin hook.Standby, which no hook or reference sees.
+//
+//   - A page ends at the next change of the catalog (standbyserve.go). A request names the digest of the catalog that
+//     the target has. If the catalog of its position has another, it gets that instead (standbycatalog.go).
+//   - The target compares the two catalogs, and corrects its own by placement.Mirror (standbydefinitions.go).
+//     Meanwhile the placement group rejects all other changes of definitions.
+//   - A record maps each number of the source to a local collection. A collection without one is copied as of the
+//     position, under a temporary name, and one rename publishes all such copies (standbycopy.go). That one path
+//     serves the first copy, a reseed, lost history, $out, an undrop and a transaction that is too large to apply.
+//   - The stored position follows a whole commit. A transaction of the target has one or more of the source's.
+//   - The timestamp of an index is that of its request, so the target may build a unique one too early. It repeats
+//     the build, or copies the collection again if the index rejects a change.
+//
+// A promotion (promotion.go) has two steps. The job stops and stores what it has of the source, and its own time; only
+// then the cluster accepts writes. A returning primary that has no later change takes its collections for copies as of
+// that time. Otherwise it keeps the changes aside (aside.go), and copies everything.
 package links

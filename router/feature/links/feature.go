@@ -21,6 +21,8 @@ func Feature(dial Dialer) engine.Feature {
 			},
 			Tasks:         []engine.TaskKind{{Name: "link", List: s.jobs, Unreserved: true}, {Name: "merge", List: s.mergeJobs}},
 			Hooks:         []engine.StagedHook{{Stage: engine.StageProtect, Hook: replicaHook{e}}},
+			Sweep:         s.sweepStaged,
+			Arrived:       s.arrived,
 			ReservesLabel: func(label string) bool { return label == hook.Link.Label() },
 		}
 	}}

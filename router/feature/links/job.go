@@ -31,10 +31,14 @@ type job struct {
 }
 
 func (s *Service) jobs(v *placement.View) []jobs.Job {
-	if coverageOf(&v.Links).isEmpty() {
+	if !hasLinks(&v.Links) {
 		return nil
 	}
 	return []jobs.Job{job{s, v.Links.Version}}
+}
+
+func hasLinks(all *placement.Links) bool {
+	return slices.ContainsFunc(all.All, func(l placement.Link) bool { return l.Exists() })
 }
 
 func (j job) Spec() jobs.Spec {
@@ -51,14 +55,17 @@ func (j job) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, e
 	if err != nil {
 		return nil, false, err
 	}
-	lease := jobs.KeepHistory(ctx, r.renewLease, api.HoldRequest{Seconds: captureLeaseSeconds}, time.Second)
-	defer func() {
-		if coverageOf(&j.view().Links).isEmpty() {
-			lease.Release()
-		} else {
-			lease.Stop()
-		}
-	}()
+	merges := !coverageOf(r.links).isEmpty()
+	if merges {
+		lease := jobs.KeepHistory(ctx, r.renewLease, api.HoldRequest{Seconds: captureLeaseSeconds}, time.Second)
+		defer func() {
+			if coverageOf(&j.view().Links).isEmpty() {
+				lease.Release()
+			} else {
+				lease.Stop()
+			}
+		}()
+	}
 	if err := r.start(ctx); err != nil {
 		return nil, false, err
 	}
@@ -68,13 +75,16 @@ func (j job) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, e
 			return r.e.Guard("a link", func() error { return task(ctx) })
 		})
 	}
-	start(r.capture)
-	start(r.collectTombstones)
+	if merges {
+		start(r.capture)
+		start(r.collectTombstones)
+	}
 	for i := range r.links.All {
 		if link := &r.links.All[i]; !link.Outgoing && link.Exists() {
 			start(newPuller(r, link).run)
 		}
 	}
+	<-ctx.Done() // the source of an exact link has no task
 	return nil, false, tasks.Wait()
 }
 

@@ -46,8 +46,7 @@ func TestUnknownClusterNames(t *testing.T) {
 }
 
 func TestAppliedFollowsConstraints(t *testing.T) {
-	inWorld(t, "main spare", func(t *testing.T, w *world, c ...*cluster) {
-		main, spare := c[0], c[1]
+	withEachStandby(t, func(t *testing.T, w *world, main, spare *cluster) {
 		main.write(`items/a {"key":1}`)
 		spare.pullFrom(main, api.LinkSpec{All: true, Standby: true})
 		w.settle()

@@ -308,9 +308,10 @@ func TestOversizeDocumentsAreAProblem(t *testing.T) {
 	})
 }
 
-func TestStandby(t *testing.T) {
+func TestMergingStandby(t *testing.T) {
 	inWorld(t, "main spare", func(t *testing.T, w *world, c ...*cluster) {
 		main, spare := c[0], c[1]
+		spare.write(`own/x {}`) // so it cannot be an exact one
 		main.write(`items/a {"key":1}`, `items/old {"key":-1}`)
 		main.setSchema("items", `{"validator":{"key":{"$gte":0}}}`)
 		main.must(main.alter(uniqueIndex("items", "key")))
@@ -360,9 +361,22 @@ func TestStandby(t *testing.T) {
 	})
 }
 
+// withEachStandby runs a test with an exact standby, and with one that merges.
+func withEachStandby(t *testing.T, test func(t *testing.T, w *world, main, spare *cluster)) {
+	for _, kind := range []string{"exact", "merging"} {
+		t.Run(kind, func(t *testing.T) {
+			inWorld(t, "main spare", func(t *testing.T, w *world, c ...*cluster) {
+				if kind == "merging" {
+					c[1].write(`own/x {}`)
+				}
+				test(t, w, c[0], c[1])
+			})
+		})
+	}
+}
+
 func TestSpecialCollectionsFollowAStandby(t *testing.T) {
-	inWorld(t, "main spare", func(t *testing.T, w *world, c ...*cluster) {
-		main, spare := c[0], c[1]
+	withEachStandby(t, func(t *testing.T, w *world, main, spare *cluster) {
 		setPolicy := func(name, kind string, body []byte) api.AlterRequest {
 			return api.AlterRequest{Name: name, Action: api.AlterSetPolicy, Policy: api.PolicyChange{Kind: kind, Body: body}}
 		}

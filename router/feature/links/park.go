@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/fsm/merge"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 )
@@ -213,6 +214,18 @@ func (p *puller) retryTogether(ctx context.Context, records []parkedRecord, held
 	})
 }
 
+// parkedPrefix returns where the link of a name keeps its parked changes.
+func parkedPrefix(all *placement.Links, name string) (string, error) {
+	if keepsAside(all, name) {
+		return asidePrefix(name), nil
+	}
+	link, err := incoming(all, name)
+	if err != nil {
+		return "", err
+	}
+	return linkPrefix(link), nil
+}
+
 // listParked returns a page of the parked changes that a user may read.
 func (s *Service) listParked(ctx context.Context, user *engine.Session, prefix, after string) (*api.LinksReply, error) {
 	docs, next, err := s.listRecords(ctx, prefix+"parked/", after)
@@ -222,13 +235,13 @@ func (s *Service) listParked(ctx context.Context, user *engine.Session, prefix, 
 		if err := decode(&docs[i], &record); err != nil {
 			return nil, err
 		}
-		c, err := record.change()
+		body, err := s.parkedBody(ctx, docs[i].ID, &record)
 		if err != nil {
 			return nil, err
 		}
 		parked := api.ParkedChange{Transaction: record.Number, Collection: record.Collection, Reason: "the details require the read permission"}
 		if user.Require(api.RightRead, record.Collection) == nil {
-			parked.Document, parked.Body = c.Document, c.state.Body()
+			parked.Document, parked.Body = string(record.ID), body
 		}
 		if user.Require(api.RightRead, "") == nil { // it may quote any document of the transaction
 			parked.Reason = record.Reason

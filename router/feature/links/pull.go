@@ -49,8 +49,12 @@ func (p *puller) run(ctx context.Context) error {
 	if err := p.loadOpened(ctx); err != nil {
 		return err
 	}
+	step := p.step
+	if p.link.Spec.Exact {
+		step = (&standby{puller: p}).step
+	}
 	for pause := minRetry; ctx.Err() == nil; {
-		err := p.step(ctx)
+		err := step(ctx)
 		if err == nil || ctx.Err() != nil {
 			p.task.Succeeded("link " + p.link.Name)
 			p.reportOversize()
@@ -123,7 +127,7 @@ func (p *puller) step(ctx context.Context) error {
 		<-ctx.Done() // resuming restarts the job
 		return nil
 	}
-	reply, err := p.request(ctx)
+	reply, err := p.call(ctx, &api.PullRequest{Position: p.stored.Position})
 	if err != nil {
 		return err
 	}
@@ -172,7 +176,8 @@ func (p *puller) step(ctx context.Context) error {
 	return p.retryParked(ctx)
 }
 
-func (p *puller) request(ctx context.Context) (*api.PullReply, error) {
+// call completes a request, and sends it to the source.
+func (p *puller) call(ctx context.Context, req *api.PullRequest) (*api.PullReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, p.timeout+p.wait)
 	defer cancel()
 	var err error
@@ -182,10 +187,8 @@ func (p *puller) request(ctx context.Context) (*api.PullReply, error) {
 			return nil, err
 		}
 	}
-	req := &api.PullRequest{
-		Protocol: api.LinkProtocol, Cluster: p.cluster, Source: p.link.Cluster, Link: p.link.Name,
-		Position: p.stored.Position, Catalog: p.catalog, WaitMillis: uint32(p.wait.Milliseconds()),
-	}
+	req.Protocol, req.Cluster, req.Source, req.Link = api.LinkProtocol, p.cluster, p.link.Cluster, p.link.Name
+	req.Catalog, req.WaitMillis = p.catalog, uint32(p.wait.Milliseconds())
 	reply, began := new(api.PullReply), time.Now()
 	if err = p.conn.Call(ctx, api.KindPull, req, reply); errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		p.timeout = min(2*p.timeout, maxCallTimeout)
@@ -214,12 +217,9 @@ type transaction struct {
 var errDamaged = api.Refuse(api.CodeLinkConnection, "the source has sent a damaged batch, or one of a newer version")
 
 func (p *puller) decodeBatch(compressed []byte) (all []transaction, count int, err error) {
-	if len(compressed) == 0 {
-		return nil, 0, nil
-	}
 	var batch api.PullBatch
-	if encoded, err := decompress(compressed); err != nil || api.Decode(encoded, &batch) != nil {
-		return nil, 0, errDamaged
+	if err := decodeCompressed(compressed, &batch); err != nil {
+		return nil, 0, err
 	}
 	for i, c := range batch.Changes {
 		decoded, err := decodeChange(c)

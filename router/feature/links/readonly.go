@@ -17,8 +17,14 @@ func (replicaHook) Applies(c *placement.Collection) bool { return c.Replica }
 func (replicaHook) Sees(o hook.Origin) bool { return !o.IsLink() }
 
 func (h replicaHook) Before(_ context.Context, c *hook.Change) error {
+	links := h.r.Opts.Placement.View().Links
+	if c.Origin == hook.Trigger && links.Standby && links.Primary() == nil {
+		if links.Standby = false; links.ReadOnly(c.Collection.Name) == "" {
+			return nil // a demoted primary completes the triggers of its writes, which no other cluster runs
+		}
+	}
 	// If the reason is gone, the descriptor has changed, and the caller discards the rejection.
-	rejection := api.Refuse(api.CodeWriteRejected, "%s", h.r.Opts.Placement.View().Links.ReadOnly(c.Collection.Name))
+	rejection := api.Refuse(api.CodeWriteRejected, "%s", links.ReadOnly(c.Collection.Name))
 	rejection.Mongo = mongoIllegalOperation
 	return rejection
 }

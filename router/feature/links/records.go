@@ -22,6 +22,9 @@ import (
 //	LINK/definition/HASH         definitionRecord
 //	LINK/parked/TRANSACTION/KEY  parkedRecord
 //	LINK/held/KEY                heldRecord
+//	LINK/returned                returnRecord
+//	LINK/copy/GENERATION/NUMBER  copyRecord
+//	aside/HASH/parked/TIME/KEY   parkedRecord of an exact standby; aside/HASH/rest/TIME/KEY continues its body
 //
 // An erasure finds the copies of a document by the fields collection and id.
 const (
@@ -105,6 +108,13 @@ type pullProgress struct {
 	Code     api.Code `json:"code"`
 	Warnings []string `json:"warnings"`
 	Oversize bool     `json:"oversize"` // the source has documents that it cannot send
+
+	// Of an exact link, whose Position follows a whole commit.
+	Has        uint64                 `json:"has,omitempty"`        // readers see the source's writes up to this timestamp
+	Generation uint64                 `json:"generation,omitempty"` // counts the copies of all collections
+	Adopts     bool                   `json:"adopts,omitempty"`     // this cluster's collections equal the source's at Position
+	Staged     placement.CollectionID `json:"staged,omitempty"`     // the copy that Position.Cursor continues
+	PromotedAt uint64                 `json:"promotedAt,omitempty"` // later writes of this cluster are its own
 }
 
 // peerRecord is how far a link has got, as its source knows it.
@@ -135,6 +145,9 @@ type parkedRecord struct {
 	State      []byte `json:"state"`
 	Number     uint64 `json:"number"` // of the transaction
 	Reason     string `json:"reason"`
+	// A write that an exact standby has kept aside has these instead of Key and State.
+	Body      []byte `json:"body,omitempty"`
+	Continues bool   `json:"continues,omitempty"`
 }
 
 // heldRecord marks a document that has parked changes.

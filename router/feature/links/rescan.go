@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/merge"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -135,6 +136,9 @@ func (b *batch) scanStates(ctx context.Context, scan *rescan) error {
 // renamed or replaced while no outgoing link covered it, or 0. Its missing documents are no deletes: as
 // tombstones they would empty the cluster that the copy came from, once a link goes there.
 func copyDroppedAt(v *placement.View, name string) uint64 {
+	if mutant.On(mutant.LinkDropDeletes) {
+		return 0
+	}
 	isCopy := false
 	linked := uint64(math.MaxUint64) // since when an outgoing link covers the name
 	for i := range v.Links.All {

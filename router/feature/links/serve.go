@@ -59,7 +59,7 @@ func (s *Service) pull(ctx context.Context, user *engine.Session, req *api.PullR
 	switch {
 	case e != nil:
 		return nil, e
-	case req.Protocol != api.LinkProtocol || req.Action > api.PullClose:
+	case req.Protocol != api.LinkProtocol || req.Action > api.PullModule:
 		return nil, api.Refuse(api.CodeLinkConnection, "the target uses version %d of the link protocol, and the source version %d (upgrade the older cluster)", req.Protocol, api.LinkProtocol)
 	case req.Cluster == v.ClusterID:
 		return nil, api.Refuse(api.CodeLinkRejected, "a cluster cannot be linked to itself (give the address of another cluster)")
@@ -84,7 +84,14 @@ func (s *Service) pull(ctx context.Context, user *engine.Session, req *api.PullR
 	if req.Action == api.PullClose {
 		return &api.PullReply{}, s.close(ctx, req)
 	}
-	reply, err := s.changes(ctx, user, link, req)
+	serve := s.changes
+	switch isExact := req.Action != api.PullChanges; {
+	case isExact != link.Spec.Exact:
+		return nil, rejected(link, "its ends differ, because its creation or conversion was interrupted (repeat the command)")
+	case isExact:
+		serve = s.serveStandby
+	}
+	reply, err := serve(ctx, user, link, req)
 	return reply, cmp.Or(mayReplicate(user, &link.Spec), err) // the request has waited
 }
 
@@ -98,6 +105,11 @@ func outgoing(all *placement.Links, req *api.PullRequest) *placement.Link {
 }
 
 func mayReplicate(user *engine.Session, spec *api.LinkSpec) error {
+	if spec.Users {
+		if err := user.Require(api.RightUsers, ""); err != nil {
+			return err
+		}
+	}
 	if spec.All || len(spec.Collections) == 0 {
 		return user.Require(api.RightReplicate, "")
 	}
@@ -122,6 +134,8 @@ func (s *Service) open(ctx context.Context, user *engine.Session, req *api.PullR
 	if err != nil {
 		return nil, err
 	}
+	link.Spec.Exact = link.Spec.Exact && before.Level >= placement.Level5 && coversEverything(&link.Spec)
+	link.Spec.Users = link.Spec.Users && link.Spec.Exact
 	if replaced := outgoing(&before.Links, req); replaced != nil {
 		if err := mayReplicate(user, &replaced.Spec); err != nil {
 			return nil, err
@@ -131,12 +145,13 @@ func (s *Service) open(ctx context.Context, user *engine.Session, req *api.PullR
 	if err != nil {
 		return nil, err
 	}
-	reply := &api.PullReply{Cluster: v.ClusterID, ClusterName: v.Links.Name}
+	reply := &api.PullReply{Cluster: v.ClusterID, ClusterName: v.Links.Name, Exact: link.Spec.Exact}
 	if req.Action == api.PullCheck {
 		others := before.Links // an interrupted attempt may have left this link
 		others.All = slices.DeleteFunc(slices.Clone(others.All), func(l placement.Link) bool { return l.Cluster == req.Cluster })
 		reply.Clusters = mentionedClusters(&others)
 		reply.Restored, err = s.restoredCollection(ctx, before, &link.Spec)
+		err = cmp.Or(err, s.describePromotion(ctx, req.Cluster, reply))
 	} else {
 		reply.Through, err = s.snapshot(ctx)
 	}
@@ -157,13 +172,16 @@ func (s *Service) close(ctx context.Context, req *api.PullRequest) error {
 	return cmp.Or(s.changeLease(ctx, closed, 0, 0), s.deleteRecords(ctx, linkPrefix(closed)))
 }
 
-// changeLease retains the changes of the states for a target.
+// changeLease retains the changes of the states for a target, or those of all collections for an exact standby.
 func (s *Service) changeLease(ctx context.Context, link *placement.Link, at uint64, keep time.Duration) error {
-	_, states, e := s.e.LookupCollection(ctx, api.LinkStates)
-	if e != nil {
-		return e
+	id := fsm.LeaseID{Reader: link.ID.Random}
+	if !link.Spec.Exact {
+		_, states, e := s.e.LookupCollection(ctx, api.LinkStates)
+		if e != nil {
+			return e
+		}
+		id.Collection = states.ID
 	}
-	id := fsm.LeaseID{Reader: link.ID.Random, Collection: states.ID}
 	return s.e.LeaseEverywhere(ctx, "", fsm.Lease{ID: id, At: hlc.Timestamp(at), Seconds: uint32(keep / time.Second), Owner: "link " + link.Name})
 }
 

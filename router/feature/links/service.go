@@ -3,6 +3,7 @@ package links
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
@@ -27,6 +28,8 @@ type Service struct {
 	dial Dialer
 	node *engine.Session // has all permissions
 	db   session.Backend // of node
+
+	period atomic.Pointer[catalogPeriod] // that a standby has needed last
 }
 
 // Connect connects to the source of a link, and returns the link's definition. It checks no permissions.
@@ -48,7 +51,8 @@ func (s *Service) Connect(ctx context.Context, name string) (Conn, *api.LinkSpec
 func (s *Service) Collections(v *placement.View, spec *api.LinkSpec) (names []string) {
 	link := placement.Link{Spec: *spec}
 	for c := range v.Collections.Prefixed("") {
-		if _, covered := link.Settings(c.Name); covered && whyNotReplicated(s.e.CopyRules(), c) == "" {
+		_, covered := link.Settings(c.Name)
+		if spec.Exact && s.mirrors(c) || !spec.Exact && covered && whyNotReplicated(s.e.CopyRules(), c) == "" {
 			names = append(names, c.Name)
 		}
 	}

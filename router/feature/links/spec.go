@@ -112,6 +112,9 @@ func (s *Service) addLink(v *placement.View, all *placement.Links, link placemen
 		return rejected(&link, "both clusters have the name %s", *own)
 	}
 	all.Name = *own
+	if err := replaceForStandby(all, &link); err != nil {
+		return err
+	}
 	for _, settings := range link.Spec.Collections {
 		if c, exists := v.Collection(settings.Name); exists && whyNotReplicated(s.e.CopyRules(), c) != "" {
 			return rejected(&link, "%s is %s", c.Name, whyNotReplicated(s.e.CopyRules(), c))

@@ -30,7 +30,7 @@ func (s *Service) list(ctx context.Context, v *placement.View, name string) (rep
 	}
 	for i := range v.Links.All {
 		switch link := &v.Links.All[i]; {
-		case link.State == placement.LinkForgotten || name != "" && link.Name != name:
+		case link.State == placement.LinkForgotten || link.Outgoing && link.State == placement.LinkPromoted || name != "" && link.Name != name:
 		case link.Outgoing || !link.Exists():
 			peer, err := s.describePeer(ctx, link)
 			if err != nil {
@@ -58,14 +58,22 @@ func (s *Service) describeLink(ctx context.Context, link *placement.Link, p pull
 	if p.Oversize {
 		info.Warnings = append(slices.Clip(info.Warnings), "the source has documents that are too large to replicate")
 	}
+	wasExact := func(other placement.Link) bool { return other.Spec.Exact }
+	if !link.Spec.Exact && coversEverything(&link.Spec) && slices.ContainsFunc(s.view().Links.All, wasExact) {
+		info.Warnings = append(slices.Clip(info.Warnings), "this standby keeps its earlier documents, also those that the source has deleted (run idb link reseed)")
+	}
 	switch {
 	case link.State == placement.LinkPaused:
 		info.State, info.Error, info.ErrorCode = api.LinkPaused, "", 0
+	case link.State == placement.LinkPromoting:
+		info.State = api.LinkPromoting
+	case link.State == placement.LinkPromoted:
+		info.State, info.Error, info.ErrorCode, info.Warnings = api.LinkPromoted, "", 0, nil
 	case p.Error != "":
 		info.State = api.LinkFailing
 	case p.Resyncing:
 		info.State = api.LinkResync
-	case p.Applied == 0:
+	case p.Applied == 0 || p.PromotedAt != 0:
 		info.State = api.LinkSnapshot
 	default:
 		info.State = api.LinkStreaming
@@ -74,7 +82,19 @@ func (s *Service) describeLink(ctx context.Context, link *placement.Link, p pull
 	if silence := elapsed(max(p.Contact, link.ID.Time), s.now()); info.State != api.LinkStreaming || silence > 2*maxWait {
 		info.LagMillis += uint64(silence.Milliseconds())
 	}
-	if p.Parked > 0 {
+	if info.State == api.LinkPromoted {
+		info.Applied, info.LagMillis = p.Has, 0
+		returned, err := s.hasReturned(ctx, link, p)
+		if err != nil {
+			return info, err
+		}
+		if returned { // the source has kept its last writes aside, and accepts no more
+			info.Applied = max(p.Has, s.now())
+		}
+	}
+	if link.Spec.Exact {
+		info.Parked, err = s.count(ctx, asidePrefix(link.Name)+"parked/")
+	} else if p.Parked > 0 {
 		info.Parked, err = s.count(ctx, linkPrefix(link)+"parked/")
 	}
 	return info, err

@@ -41,6 +41,7 @@ func (r *runner) horizon(ctx context.Context) (uint64, error) {
 	for i := range r.links.All {
 		var peer peerRecord
 		switch link := &r.links.All[i]; {
+		case link.Spec.Exact:
 		case link.State == placement.LinkDropped:
 			return 0, nil
 		case link.Outgoing && link.Exists():
@@ -108,7 +109,7 @@ func (r *runner) collect(ctx context.Context, found []api.Document, horizon uint
 func (r *runner) sourcesHave(e *entry) bool {
 	for i := range r.links.All {
 		link := &r.links.All[i]
-		if _, covered := link.Settings(e.Collection); !covered || link.Outgoing || !link.Exists() {
+		if _, covered := link.Settings(e.Collection); !covered || link.Outgoing || !link.Merges() {
 			continue
 		}
 		// A retry may apply a tombstone before an older state of its document, which stays parked.

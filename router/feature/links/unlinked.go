@@ -26,7 +26,7 @@ func openedID(link *placement.Link) string {
 
 // noteOpened stores the openedRecord of a link that is about to be added.
 func (s *Service) noteOpened(ctx context.Context, link *placement.Link, at uint64) error {
-	if _, err := incoming(&s.view().Links, link.Name); err == nil { // the request only changes its source's address
+	if old, err := incoming(&s.view().Links, link.Name); link.Spec.Exact || err == nil && old.Merges() { // only its source's address changes
 		return nil
 	}
 	if err := s.ensureCollections(ctx); err != nil {

@@ -66,6 +66,9 @@ func (s *Service) verify(ctx context.Context, user *engine.Session, req *api.Lin
 		return nil, err
 	}
 	defer conn.Close()
+	if spec.Exact && s.view().Links.Primary() == nil {
+		return nil, api.Refuse(api.CodeLinkRejected, "link %s has ended with a promotion (verify at the standby)", req.Name)
+	}
 	spec.Source = api.LinkSource{}
 	v := &verification{Service: s, name: req.Name, source: conn, base: api.LinkDigestsRequest{Spec: *spec}}
 	_, source, err := v.positions(ctx)
@@ -216,7 +219,7 @@ func (s *Service) digests(ctx context.Context, user *engine.Session, req *api.Li
 	}
 	reply := &api.LinkDigestsReply{Cluster: status.Cluster, Collections: linked, Time: status.Time}
 	for _, link := range status.Links {
-		if link.SourceCluster == req.Cluster && (!reply.Pulls || link.Applied < reply.Applied) {
+		if link.SourceCluster == req.Cluster && link.State != api.LinkPromoted && (!reply.Pulls || link.Applied < reply.Applied) {
 			reply.Pulls, reply.Applied = true, link.Applied
 		}
 	}
@@ -235,8 +238,12 @@ func (s *Service) readDigests(ctx context.Context, req *api.LinkDigestsRequest) 
 	add := func(part api.Message) error {
 		for _, d := range part.(*api.FindPage).Docs {
 			sum := sha256.Sum256(d.Body)
+			digest := binary.BigEndian.Uint64(sum[:])
+			if req.Spec.Exact {
+				digest ^= d.CreatedAt // the insertion order
+			}
 			size += len(d.Body)
-			reply.Documents = append(reply.Documents, api.DocumentDigest{Document: strings.Clone(d.ID), Time: d.UpdatedAt, Digest: binary.BigEndian.Uint64(sum[:])})
+			reply.Documents = append(reply.Documents, api.DocumentDigest{Document: strings.Clone(d.ID), Time: d.UpdatedAt, Digest: digest})
 		}
 		return nil
 	}

@@ -295,14 +295,31 @@ func (s *Service) propose(ctx context.Context, scope auth.Scope, set *placement.
 	if err != nil {
 		return err
 	}
-	p.Hooked = nil
-	for _, h := range r.Manifest.Hooks {
-		if !p.Disabled {
-			p.Hooked = append(p.Hooked, r.Manifest.Expand(h.Collection, r.Settings)...)
-		}
-	}
+	p.Hooked = hookedBy(p)
 	_, e := s.e.ProposeCatalog(ctx, router.Subject{}, set.Request, router.FixedCommand(placement.Command{SetPlugin: set}))
 	return router.AsError(e)
+}
+
+func hookedBy(p *placement.Plugin) (names []string) {
+	r := &p.Current
+	for _, h := range r.Manifest.Hooks {
+		if !p.Disabled {
+			names = append(names, r.Manifest.Expand(h.Collection, r.Settings)...)
+		}
+	}
+	return names
+}
+
+// Bind derives the hooks and triggers of a plugin that a standby has got from its primary.
+func (s *Service) Bind(ctx context.Context, p *placement.Plugin) (err error) {
+	p.Hooked = hookedBy(p)
+	p.Feeds, err = s.feedsOf(ctx, p)
+	return err
+}
+
+// Release deletes the records that only a former state of a plugin has used.
+func (s *Service) Release(ctx context.Context, former *placement.Plugin) {
+	s.sweep(ctx, s.view(), former)
 }
 
 // fenceTimeout bounds the wait for shard groups that have to confirm a change of hooks.

@@ -192,7 +192,7 @@ func (t trigger) transact(ctx context.Context, at *position, label string, chang
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	var next position
-	err := t.s.node.Transact(ctx, session.Options{Label: label}, func(tx *session.Tx) (err error) {
+	err := t.s.node.WithOrigin(hook.Trigger).Transact(ctx, session.Options{Label: label}, func(tx *session.Tx) (err error) {
 		if next, err = t.decode(tx.Get(ctx, api.PluginRecords, t.id())); err != nil {
 			return err
 		}

@@ -254,7 +254,7 @@ func describeViews(ctx context.Context, s *engine.Session, req *api.ViewsRequest
 func awaitView(ctx context.Context, s *engine.Session, name string, now hlc.Timestamp, deadline time.Time) (api.MaterializedView, error) {
 	for pause := viewPoll; ; pause = min(2*pause, 25*viewPoll) {
 		info, err := describeView(ctx, s, name, now)
-		if err != nil || info.State == api.ViewCurrent || info.State == api.ViewFailed || time.Until(deadline) <= 0 {
+		if err != nil || info.State != api.ViewBuilding && info.State != api.ViewBehind || time.Until(deadline) <= 0 {
 			return info, err
 		}
 		router.Pause(ctx, min(pause, time.Until(deadline)))
@@ -280,6 +280,9 @@ func describeView(ctx context.Context, s *engine.Session, name string, now hlc.T
 	}
 	source, blocked := sourceOf(s.Engine(), v, name, &d)
 	switch {
+	case view.Replica:
+		info.State, info.Time = api.ViewReplicated, 0
+		return info, nil
 	case v.Level >= placement.Level5 && renamedSource(v, &d) != d.Renamed: // a renameJob is about to rebuild it
 		return info, nil
 	case blocked != nil:

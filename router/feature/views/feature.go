@@ -24,7 +24,12 @@ func Feature() engine.Feature {
 }
 
 func start(e *engine.Engine) engine.Parts {
-	list := func(v *placement.View) []jobs.Job { return append(viewJobs(e, v), renameJobs(e, v)...) }
+	list := func(v *placement.View) []jobs.Job {
+		if v.Links.IsFrozen() { // a standby gets the rows from its primary
+			return nil
+		}
+		return append(viewJobs(e, v), renameJobs(e, v)...)
+	}
 	return engine.Parts{
 		Operations: []engine.Operation{engine.Serve(api.KindViews, engine.Ordinary, describeViews)},
 		Alters:     map[api.AlterAction]engine.AlterFunc{api.AlterMaterialize: materialize, api.AlterRebuildView: materialize},

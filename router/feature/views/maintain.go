@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -91,7 +92,7 @@ type viewJob struct {
 func Blocked(r *engine.Engine, v *placement.View) (names []string) {
 	for c := range v.Collections.Materialized() {
 		d := DefinitionOf(c)
-		if _, e := sourceOf(r, v, c.Name, &d); e != nil {
+		if _, e := sourceOf(r, v, c.Name, &d); e != nil && !c.Replica {
 			names = append(names, c.Name)
 		}
 	}
@@ -122,7 +123,7 @@ func (j *viewJob) current() (view, source *placement.Collection, err error) {
 	v := j.e.Opts.Placement.View()
 	source, blocked := sourceOf(j.e, v, j.name, &j.definition)
 	view, _ = v.Collection(j.name)
-	if blocked != nil || !IsMaterialized(v, j.name) || basisOf(view, source) != j.basis {
+	if blocked != nil || !IsMaterialized(v, j.name) || view.Replica || basisOf(view, source) != j.basis {
 		return nil, nil, errViewChanged
 	}
 	return view, source, nil
@@ -168,7 +169,7 @@ func (j *viewJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bo
 		return nil, false, err
 	}
 	failure := pipeline.APIError(ctx, j.name, err)
-	if !failsView(failure.Code) {
+	if _, _, changed := j.current(); changed != nil || !failsView(failure.Code) {
 		return nil, false, err
 	}
 	w.reset()
@@ -256,6 +257,10 @@ func (j *viewJob) build(ctx context.Context, run *jobs.Run, old *viewWriter, sou
 	}
 	if _, err := node.ChangeNames(ctx, j.name, rename.Request, placement.Command{Rename: rename}); err != nil {
 		return err
+	}
+	hasStandby := func(l placement.Link) bool { return l.Outgoing && l.Spec.Exact && l.State == placement.LinkActive }
+	if slices.ContainsFunc(j.e.Opts.Placement.View().Links.All, hasStandby) { // it may still have to copy the previous result
+		return nil
 	}
 	// If the purge fails, the previous result is removed when its retention ends.
 	_, _ = node.Alter(ctx, &api.AlterRequest{Name: j.name, Action: api.AlterPurge, Number: uint32(view.ID)})

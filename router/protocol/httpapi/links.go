@@ -20,6 +20,8 @@ func linkRoutes() []*route {
 		endpoint("POST "+linkPath+"/resume", "resumeLink", "Resume a link", changeLink(api.LinksResume)),
 		endpoint("GET "+linkPath+"/parked", "listParked", "List a page of the changes that this cluster has rejected", listParked),
 		endpoint("POST "+linkPath+"/parked/retry", "retryParked", "Apply the parked changes that are now accepted", changeLink(api.LinksRetry)),
+		endpoint("DELETE "+linkPath+"/parked", "discardParked", "Delete the writes that a former primary has kept aside", changeLink(api.LinksDiscard)),
+		endpoint("POST "+linkPath+"/reseed", "reseedLink", "Have a standby copy everything again", changeLink(api.LinksReseed)),
 		endpoint("GET "+linkPath+"/differences", "verifyLink", "Compare a page of documents with the source", verifyLink),
 		endpoint("DELETE /v1/link-peers/{name}", "forgetCluster", "Stop keeping tombstones for another cluster, for good", changeLink(api.LinksForget)),
 		endpoint("POST /v1/standby/promote", "promote", "Make a standby writable", clusterLinks(api.LinksPromote)),
@@ -93,6 +95,7 @@ type createLinkRequest struct {
 	All               bool               `json:"all,omitzero" doc:"Link every collection, including future ones"`
 	Collections       []linkedCollection `json:"collections,omitzero"`
 	Standby           bool               `json:"standby,omitzero" doc:"Make this cluster read-only"`
+	Users             bool               `json:"users,omitzero" doc:"The standby follows the source's users and roles; user needs the users permission"`
 	NoDefinitions     bool               `json:"noDefinitions,omitzero" doc:"Indexes and schemas do not follow the link"`
 	MaxAbsenceSeconds uint32             `json:"maxAbsenceSeconds,omitzero" doc:"Seven days by default"`
 }
@@ -103,7 +106,7 @@ func createLink(ctx context.Context, c *call, in *createLinkRequest) (*linkStatu
 			Addresses: in.Addresses, User: in.User, Password: in.Password, TLS: in.TLS, CA: in.CA, ServerName: in.ServerName, Cert: in.Cert, Key: in.Key,
 		},
 		SourceName: in.SourceName, TargetName: in.TargetName,
-		All: in.All, Standby: in.Standby, NoDefinitions: in.NoDefinitions, MaxAbsenceSeconds: in.MaxAbsenceSeconds,
+		All: in.All, Standby: in.Standby, Users: in.Users, NoDefinitions: in.NoDefinitions, MaxAbsenceSeconds: in.MaxAbsenceSeconds,
 	}
 	for _, l := range in.Collections {
 		spec.Collections = append(spec.Collections, api.LinkCollection{Name: string(l.Name), Filter: l.Filter, Rules: l.Rules, Owner: l.Owner})

@@ -32,7 +32,7 @@ type viewDefinition struct {
 type viewInfo struct {
 	Name string `json:"name"`
 	viewDefinition
-	State     string    `json:"state" enum:"building,current,behind,failed"`
+	State     string    `json:"state" enum:"building,current,behind,failed,replicated"`
 	Time      timestamp `json:"time,omitzero" doc:"The view has all changes up to this timestamp"`
 	LagMillis uint64    `json:"lagMillis"`
 	Error     string    `json:"error,omitzero"`

@@ -38,6 +38,8 @@ type Options struct {
 	Mongo bool
 	// NodeArgs are further arguments of idb node.
 	NodeArgs []string
+	// Environ is added to the environment of Command.
+	Environ []string
 	// Prepare, if not nil, is called before the nodes start.
 	Prepare func(nodes []*Node)
 }
@@ -183,7 +185,7 @@ func (c *Cluster) MongoURI() string {
 // to standard output; its error has what it wrote to standard error.
 func (c *Cluster) Command(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, c.options.Binary, args...)
-	cmd.Env = append(environment(), "IDB_ADDR="+c.Addrs())
+	cmd.Env = slices.Concat(environment(), c.options.Environ, []string{"IDB_ADDR=" + c.Addrs()})
 	out, err := cmd.Output()
 	if err != nil {
 		var exit *exec.ExitError

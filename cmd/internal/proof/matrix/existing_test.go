@@ -1,11 +1,14 @@
 package matrix
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
 
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/engine/sample"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
 // These tests copy a definition to a collection that exists, or copy only a part of it.
@@ -228,6 +231,26 @@ func TestParquetKeepsInsertionOrder(t *testing.T) {
 	}, "insertion order")
 }
 
+func TestSwitchoverCompletesTriggers(t *testing.T) {
+	runScenario(t, func(w *world) {
+		const posts = 3000
+		primary := w.start()
+		increment := doc.D{"collection": "totals", "id": "n", "update": doc.D{"$inc": doc.D{"n": 1}}, "upsert": true}
+		manifest := `{"name":"count","version":"1.0.0","abi":1,"triggers":[{"name":"t","collection":"$C"}],"capabilities":{"write":["totals"]}}`
+		primary.script(sample.Steps{
+			{Command: "write $DIR/count/plugin.json", Input: manifest},
+			{Command: "write $DIR/count/plugin.wasm", Input: string(wasmtest.Module(wasmtest.Handlers{"trigger/t": {wasmtest.Host("update", increment)}}))},
+			sample.Run("plugin install $DIR/count --grant"),
+			sample.Run("collection create totals"),
+		})
+		standby := w.newCluster().items()
+		standby.link(primary, "--standby")
+		primary.load(posts, `"n":%[1]d`)
+		standby.operate("link switchover link --ignore-warnings --source " + primary.addr())
+		standby.script(sample.Steps{sample.Prints("get totals n", fmt.Sprintf(`"n":%d\b`, posts))})
+	}, "insertion order")
+}
+
 func TestSwitchoverAfterRecreation(t *testing.T) {
 	runScenario(t, func(w *world) {
 		primary := w.newCluster().items()
@@ -238,7 +261,9 @@ func TestSwitchoverAfterRecreation(t *testing.T) {
 		primary.define(all)
 		primary.fill(put)
 		standby.awaitLink(primary)
-		standby.script(sample.Steps{sample.Fails("link switchover link --source "+primary.addr(), "unique fields")})
+		m := primary.snapshot()
+		standby.operate("link switchover link --source " + primary.addr())
+		standby.expect(m)
 	}, "unique constraint")
 }
 

@@ -17,7 +17,7 @@ import (
 )
 
 // maxKnownFailures is the length of testdata/known-failures.txt. Lower it with each fix, and never raise it.
-const maxKnownFailures = 13
+const maxKnownFailures = 7
 
 const manualPage = "../../../../docs/compatibility.md"
 

@@ -119,17 +119,23 @@ func TestViewOfASourceThatGetsACollation(t *testing.T) {
 }
 
 func TestMigrationsAfterAPromotion(t *testing.T) {
+	t.Run("exact", func(t *testing.T) { promoteAndMigrate(t, true) })
+	t.Run("merging", func(t *testing.T) { promoteAndMigrate(t, false) })
+}
+
+func promoteAndMigrate(t *testing.T, exact bool) {
 	t.Parallel()
 	primary, standby := ownFixture(t, 1), ownFixture(t, 1)
 	standby.must(nil, standby.db.DropCollection(t.Context(), standby.users.Name())) // a switchover rejects a standby's own documents
 	standby.database, standby.users = primary.database, standby.db.Collection(primary.users.Name())
 	standby.m = standby.migrator(nil)
 	ctx, files := t.Context(), primary.files(increment, increment)
-	primary.must(nil, standby.db.LinkFrom(ctx, primary.db, "dr", client.LinkSpec{All: true, Standby: true}))
+	primary.must(nil, standby.db.LinkFrom(ctx, primary.db, "dr", client.LinkSpec{All: true, Standby: true, NoDefinitions: !exact}))
 	primary.must(standby.db.AwaitLink(ctx, primary.db, "dr"))
 	primary.must(nil, primary.up(files[:1]))
 	standby.fails(standby.up(files), api.CodeWriteRejected, "standby")
-	standby.states(files, "pending, pending")
+	primary.must(standby.db.AwaitLink(ctx, primary.db, "dr"))
+	standby.states(files, map[bool]string{true: "applied, pending", false: "pending, pending"}[exact])
 
 	standby.must(nil, standby.db.Switchover(ctx, primary.db, "dr", client.SwitchoverOptions{}))
 	standby.must(nil, standby.up(files[:1]))
@@ -141,6 +147,11 @@ func TestMigrationsAfterAPromotion(t *testing.T) {
 	// A promotion without a switchover copies no records.
 	primary.must(primary.db.AwaitLink(ctx, standby.db, "dr"))
 	primary.must(nil, primary.db.Promote(ctx))
+	if exact { // but an exact standby has them
+		primary.must(nil, primary.up(files))
+		primary.count(primary.users, `{"n":2}`, 1)
+		return
+	}
 	primary.fails(primary.up(files), api.CodeMigrationConflict, "promoted")
 	_, err = primary.m.Down(ctx)
 	primary.fails(err, api.CodeMigrationConflict, "promoted")

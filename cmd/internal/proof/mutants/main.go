@@ -277,7 +277,7 @@ func (b *bench) control(r row) outcome {
 	return o
 }
 
-var faultInRun = regexp.MustCompile(`(?:fault in run|Test(?:Link)?Seeds/run/)(?: )?(\d+)(?:[: ]|$)`)
+var faultInRun = regexp.MustCompile(`(?:fault in run|Test(?:Link|Standby)?Seeds/run/)(?: )?(\d+)(?:[: ]|$)`)
 
 // break_ runs a row's catcher until it notices, or its budget is used up.
 func (b *bench) break_(r row) (o outcome) {

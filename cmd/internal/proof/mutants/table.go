@@ -80,10 +80,14 @@ var (
 	simStream       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "stream"}, seconds: 60}
 	simTail         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "tail"}, seconds: 60}
 	simLinks        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestLinkSeeds$", seeds: "-linkseeds", seconds: 120}
+	simStandby      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestStandbySeeds$", seeds: "-linkseeds", seconds: 120}
 	mergeExamples   = catcher{ring: "unit", pkg: "fsm/merge", run: "^TestExamples$", seconds: 10}
 	linkOrder       = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestBacklogIsAppliedInOrder$", seconds: 30}
 	linkRenewal     = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestRenewalWinsAgainstExpiry$", seconds: 30}
 	unlinkedDeletes = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestDeletesWithoutALink$", seconds: 30}
+	droppedCopies   = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestLinkingAgainAfterDroppingTheCopy$", seconds: 30}
+	twoEvents       = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestEventsAreNeverMerged$", seconds: 30}
+	standbyBacklog  = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestStandbyFollowsABacklogOfNames$", seconds: 30}
 	simErase        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "erase"}, seconds: 60}
 	simPlugin       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "plugin"}, seconds: 120}
 	nameProtection  = catcher{ring: "unit", pkg: "placement", run: "^TestNameKeepsItsProtection$", seconds: 10}
@@ -513,6 +517,15 @@ var table = []row{
 	{mutant.LinkReordered, "a target commits a backlog out of the source's order", linkOrder, `before an earlier one`, 1},
 	{mutant.LinkUnconfirmed, "deletes from before a link are applied without confirmation", unlinkedDeletes, `has in items`, 1},
 	{mutant.LinkDuplicate, "increments that arrive by two paths are counted twice", simLinks, `repeated increment`, 3},
+	{mutant.StandbyPartialCommit, "a standby applies the part of a transaction that a page has", simStandby, `no prefix`, 10},
+	{mutant.StandbyUncut, "a standby gets changes of documents before an earlier change of the catalog", simStandby, `no prefix|diverged`, 3},
+	{mutant.StandbyCopyVisible, "readers of a standby see its first copy grow", simStandby, `no prefix`, 1},
+	{mutant.StandbyClockBehind, "a standby with a slower clock gives documents other creation times", simStandby, `no prefix|diverged`, 5},
+	{mutant.StandbyKeepsNothing, "a former primary does not keep its unreplicated writes aside", simStandby, `lost write`, 5},
+	{mutant.StandbyAppliedEarly, "a standby with a backlog reports that it has caught up", standbyBacklog, `has in`, 1},
+	{mutant.LinkEventsMerged, "two events of one version are merged", twoEvents, `the owner has`, 1},
+	{mutant.LinkDropDeletes, "a copy that was dropped without a link deletes its original", droppedCopies, `has in items`, 1},
+	{mutant.StandbyAdoptsOwn, "a former primary keeps its unreplicated writes in its collections", simStandby, `diverged`, 5},
 	{mutant.TriggerPositionApart, "a trigger stores its position after the commit of its writes", simPlugin, `repeated trigger`, 30},
 	{mutant.BaseUnchecked, "the result of a hook replaces a version that the hook has not seen", simPlugin, `lost update`, 10},
 	{mutant.ViewCheckpointLate, "a materialized view resumes before changes that it has applied", simView, `view differs|view failed|partial transaction`, 5},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -15,7 +16,7 @@ import (
 // maxAbsence is how long the simulated links keep tombstones for a peer that is away.
 const maxAbsence = 4 * time.Second
 
-// linkedRun is three linked clusters on one network. Each has the operator's connection.
+// linkedRun is linked clusters on one network. Each has the operator's connection.
 type linkedRun struct {
 	rng    *rand.Rand
 	net    *Network
@@ -26,34 +27,18 @@ type linkedRun struct {
 // faults, and judges it, like Run. Odd seeds link them as a ring, even seeds as a mesh.
 func RunLinked(ctx context.Context, seed uint64, log hclog.Logger) (*Result, error) {
 	begun := time.Now()
-	r := &linkedRun{rng: rand.New(rand.NewPCG(seed, 6)), net: NewNetwork(rand.New(rand.NewPCG(seed, 1)))}
+	names := []string{"eu", "us", "ap"}
+	r, err := formLinked(ctx, seed, log, names)
+	defer r.close()
+	if err != nil {
+		return nil, err
+	}
 	links := &workload.Links{Ring: seed%2 == 1, MaxAbsence: maxAbsence}
+	for i, name := range names {
+		links.Clusters = append(links.Clusters, workload.LinkedCluster{Name: name, DB: r.stages[i].db})
+	}
 	forming, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for i, name := range []string{"eu", "us", "ap"} {
-		o := ClusterOptions{Nodes: 1, Shards: 2, Partitions: 3, Seed: 3*seed + uint64(i), Log: log, Net: r.net, Prefix: name + "-"}
-		if i == 0 && seed%5 == 0 {
-			o.Nodes = 3
-		}
-		c := NewCluster(o)
-		defer c.Close()
-		c.begun = begun
-		skew := r.between(-time.Minute, time.Minute)
-		for _, n := range c.Nodes {
-			n.Jump(skew)
-		}
-		if err := c.Form(forming); err != nil {
-			return nil, err
-		}
-		db, err := c.Dial(forming, clientMachine)
-		if err != nil {
-			return nil, err
-		}
-		defer db.Close()
-		r.stages = append(r.stages, &stage{c: c, db: db, rng: r.rng})
-		links.Clusters = append(links.Clusters, workload.LinkedCluster{Name: name, DB: db})
-	}
-
 	ws, err := workload.New(workload.Options{Links: links, Retention: 2 * maxPlanTime}, workload.LinkedName)
 	if err != nil {
 		return nil, err
@@ -81,12 +66,57 @@ func RunLinked(ctx context.Context, seed uint64, log hclog.Logger) (*Result, err
 	if err := ws[0].Final(reading, nil); err != nil {
 		res.State = append(res.State, fmt.Errorf("reads at rest: %w", err))
 	}
+	r.report(res, begun)
+	return res, nil
+}
+
+func newRand(seed uint64, stream int) *rand.Rand { return rand.New(rand.NewPCG(seed, uint64(stream))) }
+
+// formLinked starts clusters whose clocks differ. The result has to be closed, also after an error.
+func formLinked(ctx context.Context, seed uint64, log hclog.Logger, names []string) (*linkedRun, error) {
+	begun := time.Now()
+	r := &linkedRun{rng: newRand(seed, 6), net: NewNetwork(newRand(seed, 1))}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for i, name := range names {
+		o := ClusterOptions{Nodes: 1, Shards: 2, Partitions: 3, Seed: 3*seed + uint64(i), Log: log, Net: r.net, Prefix: name + "-"}
+		if i == 0 && seed%5 == 0 {
+			o.Nodes = 3
+		}
+		x := &stage{c: NewCluster(o), rng: r.rng}
+		r.stages = append(r.stages, x)
+		x.c.begun = begun
+		skew := r.between(-time.Minute, time.Minute)
+		for _, n := range x.c.Nodes {
+			n.Jump(skew)
+		}
+		err := x.c.Form(ctx)
+		if err == nil {
+			x.db, err = x.c.Dial(ctx, clientMachine)
+		}
+		if err != nil {
+			return r, err
+		}
+	}
+	return r, nil
+}
+
+func (r *linkedRun) close() {
+	for _, x := range slices.Backward(r.stages) {
+		if x.db != nil {
+			x.db.Close()
+		}
+		x.c.Close()
+	}
+}
+
+// report adds what has happened to the clusters.
+func (r *linkedRun) report(res *Result, begun time.Time) {
 	for _, x := range r.stages {
 		res.State = append(res.State, x.c.failures(false)...)
 		res.Notes = append(res.Notes, x.c.Notes()...)
 	}
 	res.Virtual = time.Since(begun)
-	return res, nil
 }
 
 func (r *linkedRun) between(least, most time.Duration) time.Duration {
@@ -97,7 +127,7 @@ func (r *linkedRun) between(least, most time.Duration) time.Duration {
 // before it returns, except that a node may still be starting.
 func (r *linkedRun) fault() {
 	i := r.rng.IntN(len(r.stages))
-	x, next, last := r.stages[i], r.stages[(i+1)%3].c, r.stages[(i+2)%3].c
+	x, next, last := r.stages[i], r.stages[(i+1)%len(r.stages)].c, r.stages[(i+len(r.stages)-1)%len(r.stages)].c
 	c, lasts := x.c, r.between(100*time.Millisecond, 1500*time.Millisecond)
 	n := c.Nodes[r.rng.IntN(len(c.Nodes))]
 	switch k := r.rng.IntN(10); {
