@@ -108,6 +108,8 @@ var httpDecisions = map[string]httpDecision{
 	"resumeLink":      {"POST /v1/links/none/resume {}", "operate", false},
 	"listParked":      {"GET /v1/links/none/parked", "operate", false},
 	"retryParked":     {"POST /v1/links/none/parked/retry {}", "operate", false},
+	"discardParked":   {"DELETE /v1/links/none/parked", "operate", false},
+	"reseedLink":      {"POST /v1/links/none/reseed {}", "operate,users", false},
 	"verifyLink":      {"GET /v1/links/none/differences", "operate", false},
 	"forgetCluster":   {"DELETE /v1/link-peers/none", "operate", false},
 	"promote":         {"POST /v1/standby/promote {}", "operate", true},

@@ -256,18 +256,18 @@ func TestReseedConvertsAMergingStandby(t *testing.T) {
 
 // TestResynchronizationIsInvisible lets the catalog forget what an absent standby lacks.
 func TestResynchronizationIsInvisible(t *testing.T) {
-	inWorld(t, "main spare", func(t *testing.T, w *world, c ...*cluster) {
+	inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
 		main, spare := c[0], c[1]
 		main.write(`a/1 {"n":1}`, `b/1 {"n":1}`)
 		spare.pullFrom(main, everything)
 		spare.catchUp(main)
-		w.cut.Store(true)
+		spare.do(api.LinksRequest{Action: api.LinksPause, Name: "main"})
 		main.must(main.transact(`a/1 {"n":2}`, `b/1 {"n":2}`))
 		for i := range 40 {
 			view := api.View{On: "a", Pipeline: routertest.Value(t, fmt.Sprintf(`[{"$match":{"n":"%d%s"}}]`, i, strings.Repeat("x", 20_000)))}
 			main.must(main.alter(api.AlterRequest{Name: "v", Action: api.AlterReplaceView, View: view}))
 		}
-		w.cut.Store(false)
+		spare.do(api.LinksRequest{Action: api.LinksResume, Name: "main"})
 		for end := time.Now().Add(time.Minute); spare.bodies("a")["1"] != `{"n":2}` && time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 			if spare.bodies("b")["1"] == `{"n":2}` {
 				spare.has("a", `1 {"n":2}`)
