@@ -342,3 +342,25 @@ func TestStandbyCompletesIndexesFirst(t *testing.T) {
 		spare.fails(spare.transact(`items/c {"key":1}`), api.CodeDuplicateValue, "key")
 	})
 }
+
+func TestUnfinishedCopyIsProtected(t *testing.T) {
+	inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
+		main, spare := c[0], c[1]
+		main.write(`older/a {}`, `notes/a {"owner":"ada"}`)
+		policy := api.PolicyChange{Kind: api.PolicyAccess, Body: routertest.Value(t, `{"version":2,"roles":{"read":{"read":{"owner":"$$user.id"}}}}`)}
+		main.must(main.alter(api.AlterRequest{Name: "notes", Action: api.AlterSetPolicy, Policy: policy}))
+		spare.pullFrom(main, everything)
+		for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+			for staged := range spare.view().Collections.Prefixed(placement.StagedPrefix) {
+				if staged.Hash() != "notes" || len(spare.bodies(staged.Name)) == 0 {
+					continue
+				}
+				if now, _ := spare.view().CollectionByID(staged.ID); now.Policy(api.PolicyAccess) == nil {
+					t.Error("the copy has documents, and no access policy")
+				}
+				return
+			}
+		}
+		t.Error("the copy was never seen")
+	})
+}

@@ -84,8 +84,8 @@ func (f *standby) findCopies(ctx context.Context, want []api.Descriptor, created
 		return err
 	}
 	for i := range slices.Backward(want) { // the newest collections are the likeliest to be purged meanwhile
-		if info := &want[i].Collection; f.copies[info.ID] == 0 {
-			if err := f.copyCollection(ctx, info, info.ID == created); err != nil {
+		if number := want[i].Collection.ID; f.copies[number] == 0 {
+			if err := f.copyCollection(ctx, &want[i], number == created); err != nil {
 				return err
 			}
 		}
@@ -108,7 +108,8 @@ func (f *standby) adopt(ctx context.Context, want []api.Descriptor) error {
 }
 
 // copyCollection copies a collection under a temporary name. An empty one gets its own name at once, if that is free.
-func (f *standby) copyCollection(ctx context.Context, info *api.CollectionInfo, isEmpty bool) error {
+func (f *standby) copyCollection(ctx context.Context, d *api.Descriptor, isEmpty bool) error {
+	info := &d.Collection
 	create := &api.CollectionInfo{Name: stagedName(f.stored.Position.Time, info.ID), HashName: info.Name, Options: info.Options}
 	_, isTaken := f.view().Collection(info.Name)
 	if (isEmpty || mutant.On(mutant.StandbyCopyVisible)) && !isTaken && f.view().ViewNamed(info.Name) == nil {
@@ -116,6 +117,9 @@ func (f *standby) copyCollection(ctx context.Context, info *api.CollectionInfo, 
 	}
 	result, err := f.mirror(ctx, &placement.Mirror{Create: create})
 	if err != nil {
+		return err
+	}
+	if err := f.protect(ctx, result.Collection, d); err != nil {
 		return err
 	}
 	id := placement.CollectionID(result.Collection.ID)
@@ -135,6 +139,21 @@ func (f *standby) copyCollection(ctx context.Context, info *api.CollectionInfo, 
 		}
 	}
 	return nil
+}
+
+// protect gives a copy the access policy and the auditing of its original. No document arrives without them.
+func (f *standby) protect(ctx context.Context, own api.CollectionInfo, original *api.Descriptor) error {
+	d := &api.Descriptor{Collection: own}
+	d.Collection.Audited = original.Collection.Audited
+	if policy := original.Policy(api.PolicyAccess); policy != nil {
+		d.Policies = []api.Policy{*policy}
+	} else if d.Collection.Audited == 0 {
+		return nil
+	}
+	if _, err := f.mirror(ctx, &placement.Mirror{Define: d}); err != nil {
+		return err
+	}
+	return f.awaitCatalog(ctx)
 }
 
 // storeCopied stores one page of a copy.

@@ -79,7 +79,8 @@ func RunStandby(ctx context.Context, seed uint64, log hclog.Logger) (*Result, er
 	if err == nil {
 		checks, err = r.judge(ctx, receipts)
 	}
-	res.Answered, res.Verdicts = int64(len(receipts)), []workload.Verdict{{Workload: "standby", Counts: workload.Counts{Answered: int64(len(receipts))}, Checks: checks}}
+	res.Answered = int64(len(receipts))
+	res.Verdicts = []workload.Verdict{{Workload: "standby", Counts: workload.Counts{Answered: res.Answered}, Checks: checks}}
 	res.State = append(res.State, err)
 	r.report(res, begun)
 	return res, nil
