@@ -101,6 +101,9 @@ func runMigrationUpdate(ctx context.Context, j *engine.Job) error {
 		}
 		return state
 	}
+	if why := j.Session.Engine().Opts.Placement.View().Links.ReadOnly(u.Records); why != "" { // the receipt may be of the primary's job
+		return api.Refuse(api.CodeWriteRejected, "%s", why)
+	}
 	abandoned := api.Refuse(api.CodeMigrationConflict, "the step was undone or skipped, so job %s cannot continue", j.ID)
 	advance := func(from, to string) func(context.Context, *engine.Batch) error {
 		return func(ctx context.Context, b *engine.Batch) error {
