@@ -80,7 +80,7 @@ func (f *standby) step(ctx context.Context) (err error) {
 	return err
 }
 
-// pull sends a request at the stored position. If the source no longer has its history, the copy begins again.
+// pull sends a request at the stored position. If that history has expired at the source, the copy begins again.
 func (f *standby) pull(ctx context.Context, req *api.PullRequest) (*api.PullReply, error) {
 	req.Position.Time = f.stored.Position.Time
 	reply, err := f.call(ctx, req)

@@ -32,7 +32,7 @@ func (s *Service) catalogAt(v *placement.View, at uint64, users bool) (*catalogP
 	}
 	changes, revisions := api.ChangesAfter(v.Journal.Changes, at), v.Revisions(at, false)
 	if !v.Journal.Reaches(at) || revisions.From > at {
-		return nil, api.Refuse(api.CodeHistoryExpired, "the catalog no longer has the changes that the standby lacks")
+		return nil, api.Refuse(api.CodeHistoryExpired, "the changes of the catalog that the standby lacks have expired")
 	}
 	p := &catalogPeriod{version: v.Catalog, users: users, from: at, to: nextChange(changes, revisions), names: map[uint32]string{}}
 	var all api.StandbyCatalog

@@ -177,7 +177,7 @@ func (f *standby) copyModule(ctx context.Context, r *api.PluginRelease) error {
 		}
 		chunks, err := decodeDocuments(reply)
 		if err == nil && len(chunks) == 0 {
-			err = api.Refuse(api.CodeUnavailable, "the source no longer has its module")
+			err = api.Refuse(api.CodeUnavailable, "its module was removed at the source")
 		}
 		if err == nil {
 			err = f.commitDocuments(ctx, map[placement.CollectionID]map[string]*api.Document{records.ID: chunks}, func(*batch) {})
