@@ -7200,8 +7200,6 @@ func (m *PullPosition) decode(r *reader) {
 func (m *PullReply) AppendTo(dst []byte) []byte {
 	n := 13
 	switch {
-	case m.Pending:
-		n = 20
 	case m.More:
 		n = 19
 	case m.Created != 0:
@@ -7262,10 +7260,6 @@ func (m *PullReply) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendBool(dst, m.More)
-	if n == 19 {
-		return dst
-	}
-	dst = msgp.AppendBool(dst, m.Pending)
 	return dst
 }
 
@@ -7311,7 +7305,6 @@ func (m *PullReply) decode(r *reader) {
 	m.StandbyCatalog = bytes.Clone(r.bytes())
 	m.Created = r.uint32()
 	m.More = r.bool()
-	m.Pending = r.bool()
 	r.close(outer)
 }
 

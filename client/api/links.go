@@ -262,7 +262,6 @@ type PullReply struct {
 	StandbyCatalog []byte `wire:"optional"`
 	Created        uint32 `wire:"optional"`
 	More           bool   `wire:"optional"` // further changes follow at once
-	Pending        bool   `wire:"optional"` // a definition has changed with a timestamp that has not come yet
 }
 
 // StandbyBatch has documents for an exact standby. Changes are in commit order, and the last commit may continue.

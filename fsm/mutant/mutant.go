@@ -448,6 +448,8 @@ const (
 	StandbyClockBehind   Name = "standby-clock-behind"   // a standby stores documents that its clock has not reached
 	StandbyKeepsNothing  Name = "standby-keeps-nothing"  // a former primary does not store its unreplicated writes
 	StandbyAppliedEarly  Name = "standby-applied-early"  // a standby with a backlog reports that it has caught up
+	StandbyFenceEarly    Name = "standby-fence-early"    // a demotion does not wait for the drops that have begun
+	LinkExtraUnseen      Name = "link-extra-unseen"      // a comparison ignores the documents that only the target has
 	LinkEventsMerged     Name = "link-events-merged"     // two events of one version are merged by field
 	LinkDropDeletes      Name = "link-drop-deletes"      // the documents of a copy that was dropped without a link count as deleted
 	StandbyAdoptsOwn     Name = "standby-adopts-own"     // a former primary keeps its unreplicated writes in its collections

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
@@ -122,10 +123,12 @@ func (s *Service) update(ctx context.Context, action, detail string, change func
 	}
 }
 
+// awaitFences includes, after a demotion, the drops and renames that began before it. Their ends have timestamps of their own.
 func (s *Service) awaitFences(ctx context.Context, version uint64) (*placement.View, error) {
 	v, err := s.e.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
 		for c := range v.Collections.Unsettled() {
-			if len(c.Unheard) > 0 && !c.Dropping() {
+			isLate := v.Links.IsFrozen() && (c.Renaming != nil || isEnding(c)) && !mutant.On(mutant.StandbyFenceEarly)
+			if isLate || len(c.Unheard) > 0 && !c.Dropping() {
 				return false
 			}
 		}

@@ -170,9 +170,7 @@ func (f *standby) receive(ctx context.Context, reply *api.PullReply) error {
 	}
 	return f.apply(ctx, commits, func(s *pullProgress) {
 		s.Position.Time, s.Has = reply.Position.Time, max(s.Has, reply.Through)
-		if !reply.Pending {
-			s.Applied = s.Has
-		}
+		s.Applied = s.Has
 		s.Resyncing, s.Warnings = false, cleanWarnings(slices.Clone(f.omitted))
 		s.LagMillis = reply.LagMillis + uint64(time.Since(received).Milliseconds())
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 var everything = api.LinkSpec{All: true, Standby: true}
@@ -102,6 +103,44 @@ func TestSwitchoverCopiesNothing(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A drop ends when its shard groups have confirmed it, and not before the time of its request.
+func TestSwitchoverIncludesLateChangesOfTheCatalog(t *testing.T) {
+	for name, begin := range map[string]func(*cluster){
+		"unconfirmed": func(main *cluster) {
+			main.Mu.Lock()
+			main.AutoDrops = false
+			main.Mu.Unlock()
+			main.slow.Store(true)
+			time.AfterFunc(2*time.Second, func() {
+				main.Mu.Lock()
+				defer main.Mu.Unlock()
+				main.FinishNamesLocked()
+			})
+			go main.alter(api.AlterRequest{Name: "items", Action: api.AlterDrop})
+			main.await("the drop has begun", func() bool { return len(slices.Collect(main.view().Collections.Retained())) > 0 })
+		},
+		"dated ahead": func(main *cluster) {
+			id := main.e.NewRequestID()
+			id.Time = uint64(hlc.Timestamp(id.Time).Add(5 * time.Second))
+			main.must(main.alter(api.AlterRequest{Name: "items", Action: api.AlterDrop, RequestID: id}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
+				main, spare := c[0], c[1]
+				main.write(`items/a {}`)
+				spare.pullFrom(main, everything)
+				spare.catchUp(main)
+				begin(main)
+				fence := main.do(api.LinksRequest{Action: api.LinksDemote}).Time
+				spare.await("it has the last write", func() bool { return spare.status(main).Applied >= fence })
+				spare.do(api.LinksRequest{Action: api.LinksPromote})
+				spare.has("items")
+			})
+		})
+	}
 }
 
 func TestFormerPrimaryKeepsItsWritesAside(t *testing.T) {

@@ -94,8 +94,7 @@ type formerCollection struct{ placement.Collection }
 func collectionsAt(v *placement.View, later []api.CatalogChange) (all []formerCollection) {
 	known := map[placement.CollectionID]placement.Collection{}
 	for c := range v.Collections.All() {
-		isEnding := c.DroppedAt != 0 && c.Renaming != nil || c.DroppedAt == 0 && len(c.Pending) > 0
-		if !c.Dropping() || isEnding {
+		if !c.Dropping() || isEnding(c) {
 			known[c.ID] = *c
 		}
 	}
@@ -119,6 +118,11 @@ func collectionsAt(v *placement.View, later []api.CatalogChange) (all []formerCo
 		}
 	}
 	return all
+}
+
+// isEnding reports whether the drop of a collection has begun, and some shard group may still accept writes to it.
+func isEnding(c *placement.Collection) bool {
+	return c.DroppedAt != 0 && c.Renaming != nil || c.DroppedAt == 0 && len(c.Pending) > 0
 }
 
 // mirroredDefinition is placement.Definition with the auditing.

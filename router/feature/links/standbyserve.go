@@ -88,7 +88,7 @@ func (w *standbySender) send(ctx context.Context, peer peerRecord) error {
 	if err != nil {
 		return err
 	}
-	w.reply.Catalog, w.reply.Pending = v.Catalog, v.LastRevision() > uint64(now)
+	w.reply.Catalog = v.Catalog
 	if !bytes.Equal(period.digest[:], w.req.Digest) {
 		w.reply.StandbyCatalog, w.reply.Created = compress(period.encoded), createdAt(v, from.Time)
 		return nil

@@ -25,6 +25,9 @@ func (s *Service) list(ctx context.Context, v *placement.View, name string) (rep
 	if reply.Time, err = s.snapshot(ctx); err != nil {
 		return nil, err
 	}
+	if slices.ContainsFunc(v.Links.All, func(l placement.Link) bool { return l.Spec.Exact && l.Outgoing }) {
+		reply.Time = max(reply.Time, v.Journal.Latest(), v.LastRevision()) // those come from the clocks of clients
+	}
 	if reply.ConflictCount, err = s.count(ctx, conflictPrefix); err != nil {
 		return nil, err
 	}

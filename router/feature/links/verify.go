@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -44,6 +45,7 @@ func (p versionPair) difference() string {
 	switch {
 	case p.source.Time != 0 && p.target.Time == 0:
 		return api.LinkMissing
+	case p.source.Time == 0 && mutant.On(mutant.LinkExtraUnseen):
 	case p.source.Time == 0 && p.target.Time != 0:
 		return api.LinkExtra
 	case p.source.Digest != p.target.Digest:

@@ -43,7 +43,7 @@ func Replay(changes []Change, catalog []api.CatalogChange) (states []ClusterStat
 	for len(changes)+len(catalog) > 0 {
 		var at uint64
 		promoted := false
-		if len(changes) == 0 || len(catalog) > 0 && catalog[0].Time < changes[0].UpdatedAt {
+		if len(changes) == 0 || len(catalog) > 0 && effectTime(catalog) < changes[0].UpdatedAt {
 			for more := true; more; catalog = catalog[1:] {
 				c := &catalog[0]
 				if at, more = c.Time, c.More; c.What == api.CatalogGone {
@@ -75,6 +75,11 @@ func Replay(changes []Change, catalog []api.CatalogChange) (states []ClusterStat
 		}
 	}
 	return states
+}
+
+// effectTime returns when the first change takes effect. The parts of a rename do so together, with the last one.
+func effectTime(catalog []api.CatalogChange) uint64 {
+	return catalog[slices.IndexFunc(catalog, func(c api.CatalogChange) bool { return !c.More })].Time
 }
 
 // JudgePrefixes checks that a standby has had only states of its primary, in their order.

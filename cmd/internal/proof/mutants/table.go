@@ -88,6 +88,8 @@ var (
 	droppedCopies   = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestLinkingAgainAfterDroppingTheCopy$", seconds: 30}
 	twoEvents       = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestEventsAreNeverMerged$", seconds: 30}
 	standbyBacklog  = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestStandbyFollowsABacklogOfNames$", seconds: 30}
+	lateDrop        = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestSwitchoverIncludesLateChangesOfTheCatalog$", seconds: 30}
+	ownDocuments    = catcher{ring: "processes", pkg: "cmd/idb", run: "^TestSwitchoverComparesFirst$", seconds: 60}
 	simErase        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "erase"}, seconds: 60}
 	simPlugin       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "plugin"}, seconds: 120}
 	nameProtection  = catcher{ring: "unit", pkg: "placement", run: "^TestNameKeepsItsProtection$", seconds: 10}
@@ -523,6 +525,8 @@ var table = []row{
 	{mutant.StandbyClockBehind, "a standby with a slower clock gives documents other creation times", simStandby, `no prefix|diverged`, 5},
 	{mutant.StandbyKeepsNothing, "a former primary does not keep its unreplicated writes aside", simStandby, `lost write`, 5},
 	{mutant.StandbyAppliedEarly, "a standby with a backlog reports that it has caught up", standbyBacklog, `has in`, 1},
+	{mutant.StandbyFenceEarly, "a switchover revives a collection whose drop had begun", lateDrop, `has in items`, 1},
+	{mutant.LinkExtraUnseen, "a switchover promotes a standby with documents of its own", ownDocuments, `other documents than its primary`, 1},
 	{mutant.LinkEventsMerged, "two events of one version are merged", twoEvents, `the owner has`, 1},
 	{mutant.LinkDropDeletes, "a copy that was dropped without a link deletes its original", droppedCopies, `has in items`, 1},
 	{mutant.StandbyAdoptsOwn, "a former primary keeps its unreplicated writes in its collections", simStandby, `diverged`, 5},

@@ -192,9 +192,13 @@ func (r *standbyRun) judge(ctx context.Context, receipts []string) (checks []his
 		rest.Anomalies = append(rest.Anomalies, history.Anomaly{Name: "diverged", Text: err.Error()})
 	}
 	states := make([][]history.ClusterState, len(r.stages))
-	for i, x := range r.stages {
+	last := int(r.primary.Load())
+	for _, i := range []int{2, 1 - last, last} { // documents still expire, so each source is read after its standby
+		if i == len(r.stages) {
+			continue
+		}
 		err := insist(ctx, func(ctx context.Context) (err error) {
-			states[i], err = statesOf(ctx, x.db)
+			states[i], err = statesOf(ctx, r.stages[i].db)
 			return err
 		})
 		if err != nil {
@@ -269,8 +273,8 @@ func statesOf(ctx context.Context, db *client.DB) ([]history.ClusterState, error
 		}
 		q.From, more = page.Until, page.More
 	}
-	catalog := slices.DeleteFunc(held.Catalog, func(c api.CatalogChange) bool { return c.Time > held.Time })
-	return history.Replay(changes, catalog), nil
+	later := api.ChangesAfter(held.Catalog, held.Time)
+	return history.Replay(changes, held.Catalog[:len(held.Catalog)-len(later)]), nil
 }
 
 // judgeReceipts checks that each acknowledged write is in the result or, after a forced promotion, kept aside.
