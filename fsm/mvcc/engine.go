@@ -138,6 +138,8 @@ type Engine struct {
 
 	// rewriting makes compactions copy the values that they would otherwise refer to.
 	rewriting atomic.Bool
+
+	pacer pacer
 }
 
 // ErrDamagedTable: a file of the engine is not as it was written.
@@ -237,7 +239,7 @@ func (e *Engine) removeLogs() error {
 
 func (e *Engine) pebbleOptions() *pebble.Options {
 	po := &pebble.Options{
-		FS:                 vfs.Ordered(e.opts.FS),
+		FS:                 pacedFS{vfs.Ordered(e.opts.FS), e},
 		Comparer:           comparer,
 		FormatMajorVersion: engineFormat,
 		DisableWAL:         true,
@@ -256,8 +258,12 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		EventListener: &pebble.EventListener{
 			BackgroundError: e.die,
 			DataCorruption:  func(i pebble.DataCorruptionInfo) { e.die(fmt.Errorf("%w %s: %w", ErrDamagedTable, i.Path, i.Details)) },
-			WriteStallBegin: func(i pebble.WriteStallBeginInfo) { e.opts.Logger.Warn("writes stalled", "reason", i.Reason) },
-			WriteStallEnd:   func() { e.opts.Logger.Info("writes go on") },
+			FlushBegin:      func(pebble.FlushInfo) { e.pacer.beginFlush() },
+			WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
+				e.pacer.isCalm.Store(false)
+				e.opts.Logger.Warn("writes stalled", "reason", i.Reason)
+			},
+			WriteStallEnd: func() { e.opts.Logger.Info("writes go on") },
 		},
 	}
 	// Ingested tables would wait behind a memory table in a queue that only the
@@ -302,6 +308,7 @@ func (e *Engine) FS() vfs.FS { return e.opts.FS }
 // comes while it flushes, it says so and leaves the files open, and may be
 // called again after Abandon.
 func (e *Engine) Close() error {
+	defer e.pacer.hurry()()
 	e.open.Lock()
 	defer e.open.Unlock()
 	if e.over {
@@ -463,6 +470,7 @@ func (e *Engine) replace(g placement.GroupID, paths []string) error {
 		return err
 	}
 	defer e.release()
+	defer e.pacer.hurry()()
 	start, end := GroupSpan(g)
 	_, err := e.db.IngestAndExcise(context.Background(), paths, nil, nil, pebble.KeyRange{Start: start, End: end})
 	return err
@@ -475,6 +483,7 @@ func (e *Engine) RemoveGroup(g placement.GroupID) error {
 	if err := e.acquire(); err != nil {
 		return err
 	}
+	defer e.pacer.hurry()()
 	err := e.db.Flush()
 	if e.release(); err != nil {
 		return err

@@ -51,6 +51,7 @@ func (e *Engine) rewrite(ctx context.Context, spanBytes float64, rest func(time.
 		return err
 	}
 	defer e.release()
+	defer e.pacer.hurry()()
 	e.rewriting.Store(true)
 	defer e.rewriting.Store(false)
 	if err := e.db.Flush(); err != nil {

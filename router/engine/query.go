@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/router/running"
+	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -390,6 +391,26 @@ func (s *Session) Documents(ctx context.Context, req api.FindRequest) iter.Seq2[
 				return
 			}
 			if len(page.Docs) == 0 || slices.ContainsFunc(page.Docs, func(d api.Document) bool { return !yield(&d, nil) }) {
+				return
+			}
+		}
+	}
+}
+
+// StoredDocuments yields the documents after an ID partition by partition, and reads a few at a time. The caller must
+// stop within the retention of the history.
+func (s *Session) StoredDocuments(ctx context.Context, c *placement.Collection, after string, step uint32) iter.Seq2[*api.Document, error] {
+	return func(yield func(*api.Document, error) bool) {
+		b := &backend{s: s}
+		at, err := session.LatestNow(ctx, b)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		at = max(at, hlc.Timestamp(c.NamedAt))
+		cursor := exec.PartitionCursor(uint32(c.ID), after, at, s.e.Opts.Clock.Now())
+		for d, err := range b.Scan(ctx, api.ScanRequest{Collection: c.Name, Cursor: cursor, AtTime: uint64(at), Limit: step, MaxBytes: VisitBytes}) {
+			if !yield(&d, err) {
 				return
 			}
 		}

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -23,8 +25,11 @@ const (
 	// planDocs and planTime end one page of a plan.
 	planDocs = 10_000
 	planTime = time.Second
-	// planBusyRest is how many times longer a plan rests than it works while the node serves clients.
+	// planBusyRest is how many times longer a plan rests than it works on planStepDocs, while the node serves clients.
 	planBusyRest = 2
+	planStepDocs = 64
+	// byPartition begins the position of a plan that reads partition by partition. No ID begins with it.
+	byPartition = "\xff"
 	// maxPlannedSteps bounds the steps of a request, and planSampleBytes the samples of a response.
 	maxPlannedSteps = 4096
 	planSampleBytes = 4 << 20
@@ -107,7 +112,7 @@ func planSteps(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest
 	if !req.Scan {
 		return reply, nil
 	}
-	if err := tryPage(ctx, s, req, trials, reply); err != nil {
+	if err := tryPage(ctx, s, c, req, trials, reply); err != nil {
 		return nil, s.Engine().ToReadError(err, router.Subject{Collection: name})
 	}
 	return reply, nil
@@ -127,11 +132,32 @@ func (t *trial) loadKept(ctx context.Context, s *engine.Session) error {
 	return nil
 }
 
+// documentsAfter returns the documents after a position, and the prefix of the next one. A collection that needs
+// several pages is read as it is stored, which costs much less than the order of IDs.
+func documentsAfter(ctx context.Context, s *engine.Session, c *placement.Collection, after string) (iter.Seq2[*api.Document, error], string, error) {
+	id, isLarge := strings.CutPrefix(after, byPartition)
+	if after == "" && s.Engine().Opts.Placement.View().Level >= placement.Level5 {
+		reply, e := s.Count(ctx, &api.CountRequest{Collection: c.Name})
+		if e != nil {
+			return nil, "", e
+		}
+		isLarge = reply.Count > planDocs
+	}
+	if isLarge {
+		return s.StoredDocuments(ctx, c, id, planStepDocs), byPartition, nil
+	}
+	return s.Documents(ctx, api.FindRequest{Collection: c.Name, After: after, ByID: true, Limit: planDocs}), "", nil
+}
+
 // tryPage tries the steps on the documents after req.After.
-func tryPage(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest, trials []trial, reply *api.PlanStepsReply) error {
+func tryPage(ctx context.Context, s *engine.Session, c *placement.Collection, req *api.PlanStepsRequest, trials []trial, reply *api.PlanStepsReply) error {
 	limits := s.Engine().Limits(s.Engine().Opts.Placement.View())
 	started, rested, room, values := time.Now(), time.Now(), planSampleBytes, 0
-	for d, err := range s.Documents(ctx, api.FindRequest{Collection: req.Collection, After: req.After, ByID: true, Limit: planDocs}) {
+	docs, order, err := documentsAfter(ctx, s, c, req.After)
+	if err != nil {
+		return err
+	}
+	for d, err := range docs {
 		if err != nil {
 			return err
 		}
@@ -154,12 +180,12 @@ func tryPage(ctx context.Context, s *engine.Session, req *api.PlanStepsRequest, 
 			values += t.noteValues(d) + t.noteLinks(d.ID, old, d.Body)
 		}
 		reply.Examined++
-		if reply.Examined%engine.VisitDocs == 0 {
+		if reply.Examined%planStepDocs == 0 {
 			router.Pause(ctx, s.Engine().Jobs.Throttle.Rest(time.Since(rested), 0, planBusyRest))
 			rested = time.Now()
 		}
 		if reply.Examined == planDocs || values >= planValues || time.Since(started) > planTime {
-			reply.Next = d.ID
+			reply.Next = order + d.ID
 			break
 		}
 	}

@@ -116,3 +116,16 @@ func TestSchemaStepWarnsOfAMisspelling(t *testing.T) {
 		}
 	}
 }
+
+// A plan reads a collection of several pages partition by partition.
+func TestPlanReadsEveryDocumentOnce(t *testing.T) {
+	const users = 10_500
+	f := newFixture(t, users)
+	steps := `- update: {collection: "@.users", update: {$inc: {n: 1}}}
+- createIndex: {collection: "@.users", fields: [name], unique: true}`
+	plan, err := f.m.Plan(f.ctx, f.files(steps), migrate.PlanOptions{})
+	f.must(nil, err)
+	if got := plan[0]; got.Changed != users || plan[1].Failed != 0 {
+		t.Errorf("the plan changes %d of %d documents, and finds %d duplicates", got.Changed, users, plan[1].Failed)
+	}
+}

@@ -1,0 +1,78 @@
+package mvcc
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/impossibledb/idb/fsm/vfs"
+)
+
+// A flush or a compaction at full speed occupies a core for up to seconds, and the replicas of a group reach
+// them at the same time. While nothing waits for them, they work in short steps, so that requests hardly wait.
+const (
+	paceStep = 250 * time.Microsecond
+	paceRest = 2 * time.Millisecond
+	// calmInterval is how long the last memory table must have taken to fill.
+	calmInterval = 5 * time.Second
+	// calmSublevels is how deep level 0 may be. Compactions begin at 8 sublevels, and writes stop at 48.
+	calmSublevels = 12
+)
+
+// pacer decides whether flushes and compactions rest.
+type pacer struct {
+	waiters   atomic.Int32 // callers that wait for a flush or a compaction
+	lastFlush atomic.Int64 // when it began, in Unix nanoseconds
+	isCalm    atomic.Bool  // the last two flushes were calmInterval apart
+}
+
+// hurry ends the rests until the result is called.
+func (p *pacer) hurry() (done func()) {
+	p.waiters.Add(1)
+	return func() { p.waiters.Add(-1) }
+}
+
+func (p *pacer) beginFlush() {
+	now := time.Now().UnixNano()
+	p.isCalm.Store(time.Duration(now-p.lastFlush.Swap(now)) > calmInterval)
+}
+
+// mayRest reports whether writes are slow enough, and nothing waits.
+func (p *pacer) mayRest() bool { return p.isCalm.Load() && p.waiters.Load() == 0 }
+
+// pacedFS slows the writers of tables down.
+type pacedFS struct {
+	vfs.FS
+	e *Engine
+}
+
+// Unwrap is how Pebble finds the underlying file system.
+func (fs pacedFS) Unwrap() vfs.FS { return fs.FS }
+
+func (fs pacedFS) Create(name string, category vfs.WriteCategory) (vfs.File, error) {
+	f, err := fs.FS.Create(name, category)
+	if err != nil || !isBackground(category) || !fs.e.opened.Load() || !fs.e.pacer.mayRest() {
+		return f, err
+	}
+	if fs.e.db.Metrics().Levels[0].Sublevels > calmSublevels {
+		return f, nil
+	}
+	return &pacedFile{File: f, pacer: &fs.e.pacer, rested: time.Now()}, nil
+}
+
+func isBackground(c vfs.WriteCategory) bool {
+	return c == "pebble-memtable-flush" || c == "pebble-compaction" || c == "pebble-blob-file-rewrite"
+}
+
+type pacedFile struct {
+	vfs.File
+	pacer  *pacer
+	rested time.Time
+}
+
+func (f *pacedFile) Write(b []byte) (int, error) {
+	if time.Since(f.rested) > paceStep && f.pacer.mayRest() {
+		time.Sleep(paceRest)
+		f.rested = time.Now()
+	}
+	return f.File.Write(b)
+}
