@@ -45,6 +45,7 @@ type Index struct {
 	Failed  string // why there can be no such unique index, for people; empty: it has not failed
 	// Definition is MongoDB's definition as the index was created; nil: it has none.
 	Definition []byte
+	Own        bool // it was created at an exact standby; see ownindexes.go
 
 	keys *index.Index // of one with entries by value
 }

@@ -209,6 +209,9 @@ func (s *State) step(c Command) *Result {
 		return rejectEmpty()
 	}
 	if s.Links.forbids(&c) {
+		if result := s.changeOwnIndex(&c); result != nil {
+			return result
+		}
 		return s.applyUnlessChanged(op)
 	}
 	return op.apply(s)

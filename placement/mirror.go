@@ -74,11 +74,8 @@ func (s *State) mirrorDefinition(want *api.Descriptor, at uint64) *Result {
 	// A reference would keep its index from being replaced.
 	unbound := *have
 	unbound.Policies = withoutPolicy(have.Policies, api.PolicyReferences)
-	s.put(&unbound)
-	for _, step := range indexSteps(have, want.Indexes, at) {
-		if result := step.apply(s); result.Code != api.CodeOK {
-			return result
-		}
+	if result := s.mirrorIndexes(&unbound, want.Indexes, at); result.Code != api.CodeOK {
+		return result
 	}
 	c := s.alter(s.Collections.byID.Get(have.ID))
 	c.Options, c.Policies = want.Collection.Options.Exact(), have.Policies
@@ -114,10 +111,13 @@ func (c *Collection) mirrorPolicies(want []api.Policy, at uint64) (changed []str
 	return changed
 }
 
-// indexSteps returns the commands that give a collection exactly some indexes. They repeat a failed build.
+// indexSteps returns the commands that give a collection exactly some indexes besides its own. They repeat a failed build.
 func indexSteps(c *Collection, want []api.IndexInfo, at uint64) (steps []operation) {
 	for _, x := range c.IndexInfos() {
 		name := x.Spec.Name
+		if c.HasOwnIndex(name) {
+			continue
+		}
 		i := slices.IndexFunc(want, func(other api.IndexInfo) bool { return other.Spec.Name == name })
 		if i < 0 || !isAdjustable(&x, &want[i]) {
 			steps = append(steps, &DropIndex{Collection: c.Name, Name: name})

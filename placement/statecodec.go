@@ -120,6 +120,7 @@ func (f *codec) sections(s *State, all []*Collection) {
 	f.autoGroups(&s.AutoGroups)
 	f.protected(&s.Protected)
 	f.erasedAt(all)
+	f.ownIndexes(all)
 	f.history(&s.History)
 	f.journal(&s.Journal)
 	f.moves(s)

@@ -55,7 +55,7 @@
 //   - A page ends at the next change of the catalog (standbyserve.go). A request names the digest of the catalog that
 //     the target has. If the catalog of its position has another, it gets that instead (standbycatalog.go).
 //   - The target compares the two catalogs, and corrects its own by placement.Mirror (standbydefinitions.go).
-//     Meanwhile the placement group rejects all other changes of definitions.
+//     Meanwhile the placement group rejects all other changes of definitions, except those of the standby's own indexes.
 //   - A record maps each number of the source to a local collection. A collection without one is copied as of the
 //     position, under a temporary name, and one rename publishes all such copies (standbycopy.go). That one path
 //     serves the first copy, a reseed, lost history, $out, an undrop and a transaction that is too large to apply.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn"
@@ -77,6 +78,60 @@ func TestExactStandbyIsReadOnly(t *testing.T) {
 		if records, _ := restored.View().Collection(api.MigrationRecords); !records.Replica {
 			t.Error("the catalog's snapshot has lost the standby")
 		}
+	})
+}
+
+func TestIndexesOfAStandby(t *testing.T) {
+	inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
+		main, spare := c[0], c[1]
+		create := func(at *cluster, name, field string) {
+			spec := routertest.By(field)
+			if spec.Name = name; field == "place" {
+				spec.Kind = index.Sphere
+			}
+			at.must(at.alter(api.AlterRequest{Name: "items", Action: api.AlterCreateIndex, Index: api.IndexInfo{Spec: spec}}))
+			_, e := at.node.AwaitIndex(t.Context(), "items", name)
+			at.must(e)
+		}
+		drop := func(at *cluster, name string) *api.Error {
+			return at.alter(api.AlterRequest{Name: "items", Action: api.AlterDropIndex, Index: api.IndexInfo{Spec: api.IndexSpec{Name: name}}})
+		}
+		expect := func(want string) {
+			t.Helper()
+			spare.catchUp(main)
+			restored := placement.NewMachine()
+			snapshot, _ := spare.Places.Snapshot()
+			spare.must(restored.Restore(snapshot))
+			items, _ := restored.View().Collection("items")
+			var got []string
+			for _, x := range items.IndexInfos() {
+				got = append(got, fmt.Sprint(x.Spec.Name, ":", items.HasOwnIndex(x.Spec.Name)))
+			}
+			if slices.Sort(got); strings.Join(got, " ") != want {
+				t.Errorf("the standby has the indexes %v, want %s", got, want)
+			}
+		}
+		main.write(`items/a {"n":1}`)
+		spare.pullFrom(main, everything)
+		spare.catchUp(main)
+		create(spare, "both", "b")
+		create(spare, "report", "r")
+		create(spare, "dropped", "d")
+		spare.must(drop(spare, "dropped"))
+		create(main, "other", "o")
+		expect("both:true other:false report:true")
+
+		create(main, "both", "b")
+		expect("both:false other:false report:true")
+		spare.fails(drop(spare, "both"), api.CodeWriteRejected, "standby")
+		main.must(drop(main, "both"))
+		create(main, "same", "r")
+		expect("other:false same:false")
+
+		create(spare, "near", "place")
+		main.write(`items/misfit {"place":"here"}`)
+		expect("other:false same:false")
+		spare.has("items", `a {"n":1}`, `misfit {"place":"here"}`)
 	})
 }
 

@@ -81,7 +81,7 @@ func (f *standby) awaitCatalog(ctx context.Context) error {
 func (f *standby) awaitBuilds(ctx context.Context, id placement.CollectionID, matters func(*api.IndexSpec) bool) error {
 	_, err := f.e.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
 		c, _ := v.CollectionByID(id)
-		return c.Dropping() || !slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return len(x.Building) > 0 && matters(&x.Spec) })
+		return c.Dropping() || !slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return len(x.Building) > 0 && !x.Own && matters(&x.Spec) })
 	})
 	return err
 }
@@ -97,6 +97,7 @@ func (f *standby) define(ctx context.Context, want []api.Descriptor, staged bool
 		source := d.Collection.Name
 		d.Collection.ID, d.Collection.Name = uint32(c.ID), c.Name
 		now := placement.Definition{Options: c.Options, Indexes: c.IndexInfos(), Policies: c.Policies}
+		now.Indexes = slices.DeleteFunc(now.Indexes, func(x api.IndexInfo) bool { return c.HasOwnIndex(x.Spec.Name) })
 		have := describeMirrored(&c, mirroredDefinition{now, c.Audit.Own()})
 		if definition.Equal(&have, &d) && len(now.Indexes) == len(d.Indexes) {
 			continue
@@ -181,7 +182,7 @@ func (f *standby) failedBuilds(want []api.Descriptor) (warnings []string) {
 	for i := range want {
 		c, _ := f.view().CollectionByID(f.copies[want[i].Collection.ID])
 		for _, x := range c.Indexes {
-			if x.Failed != "" {
+			if x.Failed != "" && !x.Own {
 				warnings = append(warnings, fmt.Sprintf("%s lacks the index %s, whose build is repeated", c.Name, x.Spec.Name))
 			}
 		}
