@@ -83,6 +83,9 @@ func formLinked(ctx context.Context, seed uint64, log hclog.Logger, names []stri
 		if i == 0 && seed%5 == 0 {
 			o.Nodes = 3
 		}
+		if i == 1 && seed%2 == 0 {
+			o.Partitions = 7
+		}
 		x := &stage{c: NewCluster(o), rng: r.rng}
 		r.stages = append(r.stages, x)
 		x.c.begun = begun
