@@ -41,6 +41,14 @@ type constraints struct {
 	copied     []string // see fieldChanges
 }
 
+// excessValues says why a document has too many values for a unique or global index, or returns "".
+func (t *trial) excessValues(id string, body doc.Raw) string {
+	if t.unique == nil || body == nil {
+		return ""
+	}
+	return t.unique.Check(id, body)
+}
+
 // noteValues adds the unique values of a document to a step's effect.
 func (t *trial) noteValues(d *api.Document) (n int) {
 	if t.unique == nil {

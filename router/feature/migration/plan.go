@@ -247,7 +247,7 @@ func (t *trial) try(ctx context.Context, d *api.Document, limits doc.Limits, sam
 			change.New, err = t.update.apply(ctx, d)
 		}
 	case t.index != nil:
-		if why := t.index.Misfit(d.ID, d.Body); why != "" {
+		if why := cmp.Or(t.index.Misfit(d.ID, d.Body), t.excessValues(d.ID, d.Body)); why != "" {
 			return t.fail(d.ID, api.Refuse(api.CodeBadIndex, "%s", why), samples), nil
 		}
 		return nil, nil
@@ -266,6 +266,9 @@ func (t *trial) try(ctx context.Context, d *api.Document, limits doc.Limits, sam
 	if err == nil && change.New != nil {
 		if rejection, err = t.hooks.Run(ctx, &change, limits); rejection == nil && err == nil {
 			rejection = router.CheckBody(d.ID, change.New, limits)
+		}
+		if why := t.excessValues(d.ID, change.New); why != "" && rejection == nil {
+			rejection = api.Refuse(api.CodeBadDocument, "%s", why)
 		}
 	}
 	switch {

@@ -129,3 +129,15 @@ func TestPlanReadsEveryDocumentOnce(t *testing.T) {
 		t.Errorf("the plan changes %d of %d documents, and finds %d duplicates", got.Changed, users, plan[1].Failed)
 	}
 }
+
+func TestUpChecksTheNumberOfUniqueValues(t *testing.T) {
+	f := newFixture(t, 1)
+	many := `- update: {collection: "@.users", update: [{$set: {name: {$range: [0, 1500]}}}]}`
+	before := f.contents()
+	f.fails(f.up(f.files(many, `- createIndex: {collection: "@.users", fields: [name], unique: true}`)), api.CodeBadIndex, "more than 1000 values")
+	f.unchanged(before)
+	f.index(client.Index{Fields: []string{"name"}, Unique: true})
+	before = f.contents()
+	f.fails(f.up(f.files(increment, many)), api.CodeBadDocument, "more than 1000 values")
+	f.unchanged(before)
+}
