@@ -22,12 +22,17 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// filesWith lists the files below a directory that have the middle of a random text. Compression of blocks and
-// of key prefixes leaves its first occurrence in a block as it is.
+// filesWith lists the files below a directory that have a part of a random text. Compression replaces a few of its
+// characters if they occur earlier in the block by chance.
 func filesWith(dir, text string) (found []string) {
+	const part = 8
 	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
-		if b, _ := os.ReadFile(path); bytes.Contains(b, []byte(text[6:20])) {
-			found = append(found, path)
+		b, _ := os.ReadFile(path)
+		for i := range len(text) - part + 1 {
+			if bytes.Contains(b, []byte(text[i:i+part])) {
+				found = append(found, path)
+				break
+			}
 		}
 		return nil
 	})
