@@ -239,6 +239,9 @@ func (db *DB) Switchover(ctx context.Context, primary *DB, name string, o Switch
 
 // takeOver demotes the primary, and promotes this standby once it has the last write.
 func (db *DB) takeOver(ctx context.Context, primary *DB, name string, o SwitchoverOptions) error {
+	if err := primary.awaitUniqueIndexes(ctx); err != nil {
+		return err
+	}
 	link, err := db.AwaitLink(ctx, primary, name)
 	if err == nil {
 		err = checkStandby(link, o)
@@ -280,6 +283,27 @@ func (db *DB) takeOver(ctx context.Context, primary *DB, name string, o Switchov
 	}
 	if _, err := db.Collection(api.MigrationRecords).Put(ctx, api.PromotionRecord, D{"verified": true}); err != nil {
 		return fmt.Errorf("the standby is now the primary (repeat the switchover, then see idb migrate up): %w", err)
+	}
+	return nil
+}
+
+// awaitUniqueIndexes waits for their builds, before which a standby does not get them. A demotion would wait too, but
+// while it rejects writes.
+func (db *DB) awaitUniqueIndexes(ctx context.Context) error {
+	all, err := db.Describe(ctx, api.DescribeRequest{Indexes: true})
+	if err != nil && !failedWith(err, api.CodeNotAllowed) {
+		return err
+	}
+	for _, d := range all {
+		for _, x := range d.Indexes {
+			if !x.Spec.Unique || len(x.Building) == 0 {
+				continue
+			}
+			_ = db.Collection(d.Collection.Name).AwaitIndex(ctx, x.Spec.Name) // it may fail, or be dropped
+			if ctx.Err() != nil {
+				return refused(api.CodeTimeout, "switchover", d.Collection.Name, "", "the primary is still building the unique index %s", x.Spec.Name)
+			}
+		}
 	}
 	return nil
 }

@@ -20,15 +20,16 @@ func (s *State) changeOwnIndex(c *Command) *Result {
 		return c.DropIndex.apply(s)
 	case c.HideIndex != nil && have.HasOwnIndex(c.HideIndex.Name):
 		return c.HideIndex.apply(s)
-	case c.CreateIndex == nil:
+	case c.CreateIndex == nil || c.CreateIndex.Unbuilt:
 		return nil
 	}
 	create := c.CreateIndex
 	if _, exists := have.Index(create.Spec.Name); exists && !have.HasOwnIndex(create.Spec.Name) {
 		return nil
 	}
-	if create.Spec.ByValue() || create.Spec.Expires || create.Unbuilt {
-		return nil
+	if create.Spec.ByValue() || create.Spec.Expires {
+		return refuse(api.CodeWriteRejected, "%s: this cluster is a read-only standby, and cannot have a unique, global or TTL index of its own "+
+			"(create it at the primary)", have.Name)
 	}
 	last := s.NextIndex
 	result := create.apply(s)
@@ -53,25 +54,26 @@ func (c *Collection) markOwn(isOwn func(*Index) bool) {
 	}
 }
 
-// mirrorIndexes gives a collection the indexes of the primary. It keeps its own ones, unless that fails.
+// mirrorIndexes gives a collection the indexes of the primary. It keeps those of its own that allow this.
 func (s *State) mirrorIndexes(c *Collection, want []api.IndexInfo, at uint64) *Result {
-	c.markOwn(func(x *Index) bool {
-		return x.Own && !slices.ContainsFunc(want, func(other api.IndexInfo) bool { return other.Spec.Name == x.Spec.Name })
-	})
-	s.put(c)
-	before := *s
-	for _, step := range indexSteps(c, want, at) {
-		result := step.apply(s)
-		if result.Code == api.CodeOK {
-			continue
+	var kept []IndexID
+	for _, x := range c.Indexes {
+		isWanted := slices.ContainsFunc(want, func(other api.IndexInfo) bool { return other.Spec.Name == x.Spec.Name })
+		trial := *s
+		if x.Own && !isWanted && trial.replaceIndexes(*c, want, append(kept, x.ID), at).Code == api.CodeOK {
+			kept = append(kept, x.ID)
 		}
-		if !c.hasOwnIndexes() {
+	}
+	return s.replaceIndexes(*c, want, kept, at)
+}
+
+func (s *State) replaceIndexes(c Collection, want []api.IndexInfo, own []IndexID, at uint64) *Result {
+	c.markOwn(func(x *Index) bool { return slices.Contains(own, x.ID) })
+	s.put(&c)
+	for _, step := range indexSteps(&c, want, at) {
+		if result := step.apply(s); result.Code != api.CodeOK {
 			return result
 		}
-		*s = before
-		without := *c
-		without.markOwn(func(*Index) bool { return false })
-		return s.mirrorIndexes(&without, want, at)
 	}
 	return &Result{}
 }

@@ -123,12 +123,18 @@ func (s *Service) update(ctx context.Context, action, detail string, change func
 	}
 }
 
-// awaitFences includes, after a demotion, the drops and renames that began before it. Their ends have timestamps of their own.
+// changesLater reports whether a standby will get a change that has begun: a rename, a drop or a unique index.
+func changesLater(c *placement.Collection) bool {
+	isBuilding := func(x placement.Index) bool { return x.Spec.Unique && len(x.Building) > 0 }
+	return c.Renaming != nil || isEnding(c) || !c.Dropping() && slices.ContainsFunc(c.Indexes, isBuilding)
+}
+
+// awaitFences includes, after a demotion, the changes that began before it.
 func (s *Service) awaitFences(ctx context.Context, version uint64) (*placement.View, error) {
 	v, err := s.e.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
+		isDemoted := v.Links.IsFrozen() && v.Links.Primary() == nil && !mutant.On(mutant.StandbyFenceEarly)
 		for c := range v.Collections.Unsettled() {
-			isLate := v.Links.IsFrozen() && (c.Renaming != nil || isEnding(c)) && !mutant.On(mutant.StandbyFenceEarly)
-			if isLate || len(c.Unheard) > 0 && !c.Dropping() {
+			if isDemoted && changesLater(c) || len(c.Unheard) > 0 && !c.Dropping() {
 				return false
 			}
 		}

@@ -125,8 +125,9 @@ func TestIndexesOfAStandby(t *testing.T) {
 		expect("both:false other:false report:true")
 		spare.fails(drop(spare, "both"), api.CodeWriteRejected, "standby")
 		main.must(drop(main, "both"))
+		create(spare, "stays", "s")
 		create(main, "same", "r")
-		expect("other:false same:false")
+		expect("other:false same:false stays:true")
 
 		create(spare, "near", "place")
 		main.write(`items/misfit {"place":"here"}`)
@@ -196,6 +197,30 @@ func TestSwitchoverIncludesLateChangesOfTheCatalog(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSwitchoverIncludesAUniqueIndexThatIsBeingBuilt(t *testing.T) {
+	inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
+		main, spare := c[0], c[1]
+		main.write(`items/a {"key":1}`)
+		spare.pullFrom(main, everything)
+		spare.catchUp(main)
+		main.stop()
+		main.must(main.alter(uniqueIndex("items", "key")))
+		_ = main.try(api.LinksRequest{Action: api.LinksDemote})
+		items, _ := main.view().Collection("items")
+		main.Mu.Lock()
+		for _, g := range items.Unheard {
+			main.ConfirmLocked(items.ID, g)
+		}
+		main.Mu.Unlock()
+		main.fails(main.try(api.LinksRequest{Action: api.LinksDemote}), api.CodeOutcomeUnknown, "repeat")
+		main.start()
+		main.do(api.LinksRequest{Action: api.LinksDemote})
+		spare.catchUp(main)
+		spare.do(api.LinksRequest{Action: api.LinksPromote})
+		spare.fails(spare.transact(`items/b {"key":1}`), api.CodeDuplicateValue, "key")
+	})
 }
 
 func TestFormerPrimaryKeepsItsWritesAside(t *testing.T) {
