@@ -83,9 +83,13 @@ func (s *scanExecution) countOptimistic(ctx context.Context) (_ *api.CountReply,
 	return reply, ok
 }
 
-// exactCuts is how many cuts a count makes, if transactions are found committed
-// that the kept counts do not have yet, before it counts document by document.
-const exactCuts = 3
+const (
+	// exactCuts bounds the snapshots of a count. The stored counts are not exact if a snapshot finds a committed
+	// transaction that they lack. The count then takes another one, or counts the keys if that is quicker.
+	exactCuts = 3
+	// keyCountTime estimates the time to count one key.
+	keyCountTime = time.Microsecond
+)
 
 // countAll counts at one moment. Kept counts come with a cut's fences, as of its
 // timestamp if no transaction was found committed that they may not have.
@@ -99,6 +103,7 @@ func (s *scanExecution) countAll(ctx context.Context, subj router.Subject) (*api
 	case len(s.view.Groups) == 1 && len(prefixes) == 1: // of one group there is nobody elsewhere who could know better
 	case len(prefixes) == 1 && prefixes[0] == "":
 		for try := 0; at == 0 || try < exactCuts; try++ {
+			began := time.Now()
 			run, e := s.r.commits.Snapshot(ctx, s.view, s.groupIDs(), s.coll.ID, true)
 			if e != nil {
 				return nil, e
@@ -116,6 +121,9 @@ func (s *scanExecution) countAll(ctx context.Context, subj router.Subject) (*api
 				reply.Count, reply.Bytes = kept.Documents, bytes
 				reply.Cost.WaitMicros, reply.Cost.ReadVersion = router.Micros(s.start), uint64(at)
 				return reply, nil
+			}
+			if time.Duration(kept.Documents)*keyCountTime < time.Since(began) {
+				break
 			}
 		}
 	default:
