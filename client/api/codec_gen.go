@@ -8795,6 +8795,8 @@ func (m *StandbyCatalog) decode(r *reader) {
 func (m *StepEffect) AppendTo(dst []byte) []byte {
 	n := 8
 	switch {
+	case len(m.Unchecked) != 0:
+		n = 14
 	case m.BytesAfter != 0:
 		n = 13
 	case m.BytesBefore != 0:
@@ -8844,6 +8846,13 @@ func (m *StepEffect) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendUint64(dst, m.BytesAfter)
+	if n == 13 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Unchecked))
+	for i := range m.Unchecked {
+		dst = msgp.AppendString(dst, m.Unchecked[i])
+	}
 	return dst
 }
 
@@ -8883,6 +8892,12 @@ func (m *StepEffect) decode(r *reader) {
 	}
 	m.BytesBefore = r.uint64()
 	m.BytesAfter = r.uint64()
+	if list := openList(r, &m.Unchecked, nil, "unchecked", maxListed); m.Unchecked != nil {
+		for i := range m.Unchecked {
+			m.Unchecked[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
 	r.close(outer)
 }
 

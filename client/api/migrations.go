@@ -63,6 +63,8 @@ type StepEffect struct {
 	// BytesBefore and BytesAfter are the sizes of the documents, as a cap counts them.
 	BytesBefore uint64 `json:"-" wire:"optional"`
 	BytesAfter  uint64 `json:"-" wire:"optional"`
+	// Unchecked are the fields whose references got new values that were not checked: the user may not read the target.
+	Unchecked []string `json:"-" wire:"optional"`
 }
 
 // Dependent is a part of the catalog that uses a field.

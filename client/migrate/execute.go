@@ -46,9 +46,11 @@ func (x *execution) transition(ctx context.Context, r *record, i int, during, af
 			return err
 		}
 	}
+	warnings := x.warnings
 	if during == StepApplying {
-		a.event.Warning = strings.Join(s.Step.warnings(), "; ")
+		warnings = append(s.Step.warnings(), warnings...)
 	}
+	a.event.Warning, x.warnings = strings.Join(warnings, "; "), nil
 	a.event.Rollback = s.Undo.Rollback
 	a.report()
 	err := execute(a, ctx)

@@ -42,7 +42,7 @@ type Event struct {
 	Kept uint64 `json:"kept,omitempty"`
 	// Rollback says that the event is of the return to the previous state after a failure.
 	Rollback bool `json:"rollback,omitempty"`
-	// Warning describes what looks wrong in a step that is being applied, such as a misspelled keyword of a schema.
+	// Warning describes what looks wrong in a step, such as a misspelled keyword of a schema, or what was not checked.
 	Warning string `json:"warning,omitempty"`
 }
 
@@ -159,6 +159,10 @@ func (x *execution) execute(ctx context.Context, actions []action, noCheck bool)
 		err = x.m.check(ctx, actions)
 	}
 	for i := 0; err == nil && i < len(actions); i++ {
+		if err := x.m.checkDeferred(ctx, actions[i:]); err != nil {
+			return err
+		}
+		x.warnings = actions[i].warnings
 		switch a := actions[i]; {
 		case a.finish:
 			err = x.finish(ctx, a.record, a.step)
@@ -207,7 +211,8 @@ func (m *Migrator) Down(ctx context.Context) ([]Event, error) {
 
 // DownTo undoes the migrations with a number above the given one, newest first. If an update has no
 // reverse and its history has expired, DownTo fails with client.ErrHistoryExpired before it changes anything.
-// It also fails first if a reverse would fail on a document, or would take a field from the access policy.
+// It also fails first if a reverse would fail on a document, or would take a field from the access policy. If a later
+// step of the collection is undone from the history, it tries the reverse after that, and stops before it.
 func (m *Migrator) DownTo(ctx context.Context, number uint64) ([]Event, error) {
 	return m.run(ctx, true, func(x *execution) error {
 		actions := x.undoActions(number)
@@ -270,6 +275,10 @@ type action struct {
 	finish bool
 	undo   bool
 	reopen bool // with undo: only the finish of an expansion is undone
+
+	// The check sets these.
+	deferredIn *scan // see PlannedStep
+	warnings   []string
 }
 
 // begun reports whether the action continues a step that may have had a part of its effect.
@@ -278,8 +287,9 @@ func (a *action) begun() bool { return !a.finish && a.record.Steps[a.step].State
 // execution is one call of a Migrator, on one state of the records.
 type execution struct {
 	*ledger
-	down   bool
-	events []Event
+	down     bool
+	events   []Event
+	warnings []string // of the current action's check
 }
 
 // run calls do with the current records, and again whenever another Migrator has advanced them. That may

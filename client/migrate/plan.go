@@ -38,6 +38,17 @@ type PlannedStep struct {
 	// Evicts reports that the documents of a capped collection would grow beyond its cap.
 	Evicts bool `json:"evicts,omitempty"`
 	api.StepEffect
+
+	// deferredIn is the scan that could not try the step, because an earlier one has a result that it cannot predict.
+	deferredIn *scan
+}
+
+// uncheckedWarnings describes what a plan could not check.
+func (s *PlannedStep) uncheckedWarnings() (all []string) {
+	for _, field := range s.Unchecked {
+		all = append(all, fmt.Sprintf("the new values of %s were not checked, because you may not read the collection that it references", field))
+	}
+	return all
 }
 
 // Problem returns why Up would not run the step, or nil. Documents that violate a new schema are no obstacle.
@@ -88,17 +99,34 @@ func (m *Migrator) Plan(ctx context.Context, files []Migration, o PlanOptions) (
 	return m.plan(ctx, actions, o)
 }
 
-// check returns the first problem of some steps.
+// check returns the first problem of some steps, and notes in each action what it could not check.
 func (m *Migrator) check(ctx context.Context, actions []action) error {
 	if err := m.checkPermissions(ctx, actions); err != nil {
 		return err
 	}
 	plan, err := m.plan(ctx, actions, PlanOptions{Samples: 1, Progress: m.Checking, skipSchemas: true})
 	for i := 0; err == nil && i < len(plan); i++ {
+		actions[i].deferredIn, actions[i].warnings = plan[i].deferredIn, plan[i].uncheckedWarnings()
 		if actions[i].undo { // an unused index or view is no reason to delay it
 			plan[i].Dependents = slices.DeleteFunc(plan[i].Dependents, func(d api.Dependent) bool { return !strings.HasPrefix(d.What, api.DependentPolicy) })
 		}
 		err = plan[i].Problem()
+	}
+	return err
+}
+
+// checkDeferred checks the next action, if that had to wait for those before it, and the later ones of its collection.
+func (m *Migrator) checkDeferred(ctx context.Context, actions []action) error {
+	sc := actions[0].deferredIn
+	if sc == nil {
+		return nil
+	}
+	deferred := slices.DeleteFunc(slices.Clone(actions), func(a action) bool { return a.deferredIn != sc })
+	err := m.check(ctx, deferred)
+	for i := range actions {
+		if actions[i].deferredIn == sc {
+			actions[i], deferred = deferred[0], deferred[1:]
+		}
 	}
 	return err
 }
@@ -143,6 +171,9 @@ func (m *Migrator) plan(ctx context.Context, actions []action, o PlanOptions) ([
 			plan[i].Warnings = s.warnings()
 		}
 		trials, err := m.trials(ctx, a)
+		if err == nil && a.undo && p.scanOf(trials[0].Collection).uncertain {
+			plan[i].deferredIn = p.scanOf(trials[0].Collection)
+		}
 		for j := 0; err == nil && j < len(trials); j++ {
 			err = p.add(ctx, trials[j], &plan[i])
 		}
@@ -270,6 +301,7 @@ func (sc *scan) run(ctx context.Context, m *Migrator, progress func(string, uint
 		}
 	}
 	for _, r := range sc.results {
+		r.Warnings = append(r.Warnings, r.uncheckedWarnings()...)
 		for _, d := range r.dependents {
 			if d.Lost > 0 && (d.Renamed || d.Left == 0) && !slices.Contains(r.droppedLater, d.What) {
 				r.Dependents = append(r.Dependents, d)
@@ -306,6 +338,11 @@ func (r *result) add(page *api.StepEffect, samples int) {
 	r.BytesBefore += page.BytesBefore
 	r.BytesAfter += page.BytesAfter
 	r.Code = cmp.Or(r.Code, page.Code)
+	for _, field := range page.Unchecked {
+		if !slices.Contains(r.Unchecked, field) {
+			r.Unchecked = append(r.Unchecked, field)
+		}
+	}
 	for _, d := range page.Dependents {
 		i := slices.IndexFunc(r.dependents, func(e api.Dependent) bool { return e.What == d.What && e.Field == d.Field })
 		if i < 0 {

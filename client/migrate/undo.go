@@ -31,7 +31,8 @@ func (l *ledger) undoActions(above uint64) (actions []action) {
 		}
 		for _, earlier := range all[i+1:] {
 			earlier.reopen = true
-			if a.record.Steps[a.step].needsOldShape(&earlier.record.Steps[earlier.step]) && !slices.Contains(actions, earlier) {
+			isListed := func(b action) bool { return b.reopen && b.record == earlier.record && b.step == earlier.step }
+			if a.record.Steps[a.step].needsOldShape(&earlier.record.Steps[earlier.step]) && !slices.ContainsFunc(actions, isListed) {
 				actions = append(actions, earlier)
 			}
 		}

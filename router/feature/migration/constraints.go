@@ -87,12 +87,13 @@ func (t *trial) noteLinks(id string, old, next doc.Raw) (n int) {
 	return n
 }
 
-// checkLinks counts the documents with a value that has no target. It omits a target that the user may not read.
+// checkLinks counts the documents with a value that has no target. It reports a target that the user may not read.
 func (t *trial) checkLinks(ctx context.Context, s *engine.Session, samples uint64) error {
 	failed := map[string]bool{}
 	for i := range t.references {
 		ref := &t.references[i]
-		if s.Require(api.RightRead, ref.To) != nil {
+		if len(t.links[ref]) > 0 && s.Require(api.RightRead, ref.To) != nil {
+			t.Unchecked = append(t.Unchecked, ref.Field)
 			continue
 		}
 		for links := range slices.Chunk(t.links[ref], lookupValues) {

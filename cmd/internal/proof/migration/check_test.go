@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -140,4 +141,53 @@ func TestUpChecksTheNumberOfUniqueValues(t *testing.T) {
 	before = f.contents()
 	f.fails(f.up(f.files(increment, many)), api.CodeBadDocument, "more than 1000 values")
 	f.unchanged(before)
+}
+
+func TestDownChecksAReverseAfterAnUndoFromHistory(t *testing.T) {
+	f := newFixture(t, 20)
+	files := f.files(`- update: {collection: "@.users", update: {$inc: {n: 1}}, reverse: {update: {$inc: {n: -1}}}}`,
+		`- update: {collection: "@.users", update: {$set: {a: 1}}}
+- renameCollection: {collection: "@.users", to: "@.people"}
+- update: {collection: "@.people", update: {$set: {b: 1}}}`)
+	f.must(nil, f.up(files))
+	f.must(f.db.Collection(f.database+".people").Put(f.ctx, "odd", client.D{"n": []int{1}}))
+	_, err := f.m.DownTo(f.ctx, 0)
+	f.fails(err, api.CodeUpdateFailed, "would fail on 1 of the documents")
+	f.states(files, "applied, pending")
+	f.count(f.users, `{"n":1,"a":null,"b":null}`, 21)
+	f.must(f.users.Delete(f.ctx, "odd"))
+	f.must(f.m.DownTo(f.ctx, 0))
+	f.count(f.users, `{"n":0}`, 20)
+}
+
+func TestUncheckedReferenceHasAWarning(t *testing.T) {
+	t.Parallel()
+	d, err := startNode(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = d.Shutdown(context.Background()) })
+	f := fixtureOn(t, d, 3)
+	teams := f.db.Collection(f.database + ".teams")
+	f.must(teams.Put(f.ctx, "red", client.D{}))
+	f.must(nil, f.users.AddReference(f.ctx, client.Reference{Field: "team", To: teams.Name()}))
+	f.must(nil, f.users.AwaitReference(f.ctx, "team"))
+	const password, all = "correct horse battery", api.RightRead | api.RightWrite | api.RightManage
+	f.must(nil, f.db.CreateUser(f.ctx, "admin", password, "admin"))
+	admin := f.dial(d, client.WithUser("admin", password))
+	f.must(nil, admin.SetRole(f.ctx, client.Role{Name: "app", Grants: []client.Grant{{Rights: all, On: f.m.Records}, {Rights: all, On: f.users.Name()}}}))
+	f.must(nil, admin.CreateUser(f.ctx, "app", password, "app"))
+	f.db = f.dial(d, client.WithUser("app", password))
+	f.m = f.migrator(nil)
+
+	files := f.files(increment, `- update: {collection: "@.users", update: {$set: {team: red}}}`)
+	plan, err := f.m.Plan(f.ctx, files, migrate.PlanOptions{})
+	if err != nil || len(plan[0].Warnings) != 0 || len(plan[1].Warnings) != 1 || !strings.Contains(plan[1].Warnings[0], "team were not checked") {
+		t.Fatalf("%+v, %v", plan, err)
+	}
+	var warnings []string
+	_, _ = f.migrator(func(e migrate.Event) { warnings = append(warnings, e.Warning) }).Up(f.ctx, files, migrate.UpOptions{})
+	if warnings[0] != "" || warnings[len(warnings)-1] != plan[1].Warnings[0] {
+		t.Errorf("the warnings of up: %q", warnings)
+	}
 }
