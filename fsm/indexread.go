@@ -108,8 +108,12 @@ func (s *snapshot) Entries(in int, x *plan.Index, keys index.Range, reverse bool
 	return err
 }
 
-// stepsBeforeSeek is how many unwanted entries SkipEntries passes before it seeks.
-const stepsBeforeSeek = 3
+const (
+	// stepsBeforeSeek is how many unwanted entries SkipEntries passes before it seeks.
+	stepsBeforeSeek = 3
+	// directSeeks is how many times it then seeks without a step. The engine does that faster after another seek.
+	directSeeks = 15
+)
 
 func (s *snapshot) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (skip int, more bool)) (err error) {
 	c, places, err := s.cursor(in, placement.IndexID(x.Number), &keys, false)
@@ -118,16 +122,22 @@ func (s *snapshot) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
 	var unwanted, target []byte
-	for passed := 0; ; {
+	skipUnwanted := func() {
+		if bytes.Count(unwanted, []byte{0xff}) < len(unwanted) {
+			target = mvcc.AppendEnd(target[:0], unwanted)
+			c.Skip(target)
+		}
+	}
+	for passed, direct := 0, 0; ; {
 		if more, err := c.Next(); !more {
 			return err
 		}
 		s.pace()
 		if len(unwanted) > 0 && bytes.HasPrefix(c.Entry.Key, unwanted) {
 			passed++
-			if passed == stepsBeforeSeek && bytes.Count(unwanted, []byte{0xff}) < len(unwanted) {
-				target = mvcc.AppendEnd(target[:0], unwanted)
-				c.Skip(target)
+			if passed == stepsBeforeSeek {
+				direct = directSeeks
+				skipUnwanted()
 			}
 			continue
 		}
@@ -139,6 +149,10 @@ func (s *snapshot) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(
 			return nil
 		}
 		unwanted, passed = append(unwanted[:0], c.Entry.Key[:skip]...), 0
+		if direct > 0 {
+			direct--
+			skipUnwanted()
+		}
 	}
 }
 

@@ -68,6 +68,9 @@ func (r *reckoning) fraction(a *query.Ask) float64 {
 		if x.Spec().Sparse {
 			share *= min(1, x.Stats.entries/r.docs)
 		}
+		if a.Loose {
+			share *= guessOther
+		}
 		return share
 	}
 	return guess(a)

@@ -102,7 +102,8 @@ func (r some) filter(depth int) string {
 		case "$expr":
 			return fmt.Sprintf(`{"$expr":{"$gte":["$%s",%s]}}`, path, r.of("1", "2.5", "null"))
 		case "$regex":
-			return fmt.Sprintf(`{%q:{"$regex":"^x"}}`, path)
+			return fmt.Sprintf(`{%q:%s}`, path, r.of(`{"$regex":"^x"}`, `{"$regex":"^x"}`, `{"$regex":"x"}`, `{"$not":{"$regex":"y"}}`,
+				`{"$mod":[2,0]}`, `{"$bitsAnySet":257}`, `{"$bitsAllClear":4}`, `{"$elemMatch":{"$regex":"y"}}`))
 		case "$elemMatch":
 			inner := r.of(`{"$gte":1}`, `{"$gt":1,"$lt":3}`, `{"b":1,"c":{"$gte":2}}`, `{"b":{"$elemMatch":{"c":1}}}`, fmt.Sprintf(`{"b":%s,"c":%s}`, r.scalarAsked(), r.scalarAsked()), `{"b.c":{"$lte":2},"c":2}`,
 				`{"b":{"$gt":2,"$lt":2}}`, `{"$gte":2,"$lte":2.5,"$ne":2}`, `{"$nin":[null,1]}`, `{"b":{"$ne":1}}`, `{"b":{"$exists":true},"c":{"$type":["null","int"]}}`, `{"$type":"string"}`, `{"$or":[{"b":1,"c":2},{"c":1},{"b":{"$gt":2}}]}`)

@@ -16,6 +16,8 @@ type Ask struct {
 	Path string    // of a comparison, as an index has it (indexed)
 	In   []doc.Raw // what the path is compared with: one value, but for AskIn
 	Of   []Ask     // of AskAll and AskAny; of AskNot, the comparison that it negates
+	// Loose says of AskType that the filter also tests the value, as $mod does.
+	Loose bool
 	// Element is shared by the comparisons of one $elemMatch; nil: the comparison is in none.
 	Element *Element
 	// Region is that of a geospatial condition on RegionPath. Its Kind is AskNothing: only geospatial indexes serve it.
@@ -198,11 +200,31 @@ func (p *path) indexed() (text string, ok bool) {
 	return p.text, true
 }
 
+var (
+	bitTypes = numberTypes | typesNamed("binData")
+	// operandTypes are the types of the values that can satisfy an operator.
+	operandTypes = map[op]uint32{
+		opRegex: typesNamed("string", "symbol", "regex"), opMod: numberTypes,
+		opBitsAllSet: bitTypes, opBitsAllClear: bitTypes, opBitsAnySet: bitTypes, opBitsAnyClear: bitTypes,
+	}
+)
+
+func typesNamed(names ...string) (types uint32) {
+	for i := range typeNames {
+		if slices.Contains(names, typeNames[i].name) {
+			types |= 1 << i
+		}
+	}
+	return types
+}
+
 // askLeaf is ask of a comparison. One of an element itself has no path.
 func (n *node) askLeaf() (ask Ask, whole bool) {
-	kind := askKinds[n.op]
+	kind, types := askKinds[n.op], n.types
 	if n.op == opRegex && len(n.re.prefix) > 0 {
 		kind = AskPrefix
+	} else if operandTypes[n.op] != 0 {
+		kind, types = AskType, operandTypes[n.op]
 	}
 	ask, ok := Ask{Kind: kind}, true
 	if len(n.path.names) > 0 {
@@ -213,8 +235,9 @@ func (n *node) askLeaf() (ask Ask, whole bool) {
 	}
 	switch kind {
 	case AskType:
+		ask.Loose = n.op != opType
 		for i := range typeNames {
-			if n.types&(1<<i) != 0 {
+			if types&(1<<i) != 0 {
 				ask.In = append(ask.In, doc.AppendString(nil, typeNames[i].name))
 			}
 		}

@@ -78,10 +78,23 @@ func (c *call) keyed(ctx context.Context, q *engine.Query) (*keyedFind, error) {
 		k.inOrder = sameOrder
 		q.Sort, err = doc.Form2.Marshal(sort)
 	}
+	if k.returnKey && len(k.paths) > 0 && err == nil {
+		q.Fields, err = k.indexedFields()
+	}
 	if narrowing := k.narrowing(); narrowing != nil && err == nil {
 		q.Filter, err = doc.Form2.Marshal(doc.D{"$and": []any{k.filter.Raw(), narrowing}})
 	}
 	return k, err
+}
+
+// indexedFields returns the projection that keeps the top-level fields from which the keys are derived.
+func (k *keyedFind) indexedFields() (doc.Raw, error) {
+	fields := doc.D{}
+	for _, path := range k.paths {
+		name, _, _ := strings.Cut(path, ".")
+		fields[name] = true
+	}
+	return doc.Form2.Marshal(fields)
 }
 
 // keyedIndex returns the hinted index, or the one with the most leading fields in the filter and the sort, or nil.
@@ -201,7 +214,13 @@ func (k *keyedFind) narrowing() any {
 	case rank(low) == rank(high):
 		return doc.D{path: doc.D{"$gte": low, "$lte": high}}
 	default:
-		return doc.D{"$or": []doc.D{{path: doc.D{"$gte": low}}, {path: doc.D{"$type": append([]string{"symbol"}, typeOrder[rank(low)+1:]...)}}}}
+		types := append([]string{"symbol"}, typeOrder[rank(low)+1:]...)
+		branches := []doc.D{{path: doc.D{"$gte": low}}}
+		if i := slices.Index(types, "array"); i >= 0 { // only an array within an array is a key
+			types = slices.Delete(types, i, i+1)
+			branches = append(branches, doc.D{path: doc.D{"$elemMatch": doc.D{"$type": "array"}}})
+		}
+		return doc.D{"$or": append(branches, doc.D{path: doc.D{"$type": types}})}
 	}
 }
 
