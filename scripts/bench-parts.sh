@@ -50,6 +50,16 @@ part_shapes() {
     IDB_TEST_MONGOD=$MONGOD measure scripts/differential Shapes -timeout 1h
 }
 
+# three rounds of the test suites of MongoEngine, Beanie and Mongoose, beside MongoDB
+part_suites() {
+    need_node22
+    need_mongod
+    for _ in 1 2 3; do
+        rm -f "${APPS_DIR:-bin}"/suites/*/mongodb.xml
+        make suites
+    done
+}
+
 # the order database on idb alone, with 200,000 and with 2,000,000 orders
 part_tenfold() {
     need python3

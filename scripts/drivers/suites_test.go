@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // required is the percentage of a suite's tests that must pass, of those that pass on MongoDB.
@@ -27,7 +28,7 @@ var needsJavaScript = regexp.MustCompile(`JavaScript|\$where|\$function|mapReduc
 var controls = regexp.MustCompile(`&#x([0-8BCEF]|1[0-9A-F]);|[\x00-\x08\x0b\x0c\x0e-\x1f]`)
 
 // runSuite runs a package's own tests against the server at addr, and writes a report in JUnit's format.
-func runSuite(t *testing.T, dir, addr, report string) {
+func runSuite(t *testing.T, dir, addr, report string) time.Duration {
 	t.Helper()
 	partial := report + ".part"
 	_ = os.Remove(partial)
@@ -45,10 +46,12 @@ func runSuite(t *testing.T, dir, addr, report string) {
 	}
 	_, port, _ := net.SplitHostPort(addr)
 	cmd.Dir, cmd.Env = filepath.Join(dir, "checkout"), append(cmd.Env, "SUITE_PORT="+port)
+	began := time.Now()
 	out, err := cmd.CombinedOutput() // fails if any test does
 	if errRename := os.Rename(partial, report); errRename != nil {
 		t.Fatalf("%s wrote no report: %v\n%s", cmd, err, out)
 	}
+	return time.Since(began)
 }
 
 // outcomes reads a JUnit report. It maps each test to the reason why it did not pass, or to "".
@@ -91,20 +94,25 @@ func outcomes(t *testing.T, report string) map[string]string {
 }
 
 // TestSuites runs the packages' own tests on MongoDB and on one idb node, both as a replica set.
-// MongoDB's report is kept for later runs.
+// MongoDB's report is kept for later runs, which then compare no times.
 func TestSuites(t *testing.T) {
 	packages, names := installed(t)
-	table := "| Suite | Pass on MongoDB | Need JavaScript | Pass on idb | Share |\n|---|---|---|---|---|\n"
+	table := "| Suite | Pass on MongoDB | Need JavaScript | Pass on idb | Share | Time, idb / MongoDB |\n|---|---|---|---|---|---|\n"
 	for _, name := range names {
 		dir := filepath.Join(packages, name)
 		baseline, report := filepath.Join(dir, "mongodb.xml"), filepath.Join(dir, "idb.xml")
-		if _, err := os.Stat(baseline); err != nil && !t.Run(name+"/mongodb", func(t *testing.T) { runSuite(t, dir, startMongod(t), baseline) }) {
+		var peerTime time.Duration
+		runPeer := func(t *testing.T) { peerTime = runSuite(t, dir, startMongod(t), baseline) }
+		if _, err := os.Stat(baseline); err != nil && !t.Run(name+"/mongodb", runPeer) {
 			continue
 		}
 		t.Run(name+"/idb", func(t *testing.T) {
 			_, doors := startCluster(t, 1, "--mongo-replica-set", replicaSet)
 			run(t, "cluster", "settings", "--insertion-order")
-			runSuite(t, dir, doors[0], report)
+			took, ratio := runSuite(t, dir, doors[0], report), "-"
+			if peerTime > 0 {
+				ratio = fmt.Sprintf("%.2f (%.0f s / %.0f s)", took.Seconds()/peerTime.Seconds(), took.Seconds(), peerTime.Seconds())
+			}
 			want, got := outcomes(t, baseline), outcomes(t, report)
 			var total, scripts, passed int
 			for _, test := range slices.Sorted(maps.Keys(want)) {
@@ -124,7 +132,7 @@ func TestSuites(t *testing.T) {
 				}
 			}
 			share := 100 * float64(passed) / float64(max(total-scripts, 1))
-			table += fmt.Sprintf("| %s | %d of %d | %d | %d | %.1f%% |\n", name, total, len(want), scripts, passed, share)
+			table += fmt.Sprintf("| %s | %d of %d | %d | %d | %.1f%% | %s |\n", name, total, len(want), scripts, passed, share, ratio)
 			if share < required[name] {
 				t.Errorf("%.1f%% pass, want at least %v%%", share, required[name])
 			}
