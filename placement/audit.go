@@ -221,6 +221,10 @@ func (m *Machine) record(s *State, c *Command, r *Result) {
 	if c.By == "" || s.Level < Level2 || r.Code == api.CodeUnavailable {
 		return
 	}
+	if c.DropAll != nil {
+		m.recordDrops(s, c, r)
+		return
+	}
 	rec := audit.Record{Time: c.At, Kind: audit.Admin, By: c.By, Code: r.Code, Action: actionOther}
 	if op, ok := c.operation().(describer); ok {
 		rec.Action, rec.Collection, rec.Detail = op.describe(s)

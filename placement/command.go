@@ -76,6 +76,7 @@ type Command struct {
 	Grow          *Grow
 	NoteErasure   *NoteErasure
 	Mirror        *Mirror
+	DropAll       *DropAll
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By

@@ -111,7 +111,7 @@ func (c *DropCollection) traits() traits {
 	}
 }
 
-func (c *DropCollection) apply(s *State) *Result { return s.dropCollection(c) }
+func (c *DropCollection) apply(s *State) *Result { return s.dropCollection(c, nil) }
 
 func (c *DropCollection) describe(*State) (action, collection, detail string) {
 	return "drop collection", c.Name, ""
@@ -126,7 +126,8 @@ func (c *DropCollection) fields(f *codec) {
 	}
 }
 
-func (s *State) dropCollection(c *DropCollection) *Result {
+// dropCollection ignores the references of the collections that are dropped together with it.
+func (s *State) dropCollection(c *DropCollection, together map[string]bool) *Result {
 	have := s.Collections.named(c.Name)
 	if have == nil {
 		return refuse(api.CodeCollectionNotFound, "collection %s does not exist", c.Name)
@@ -134,7 +135,7 @@ func (s *State) dropCollection(c *DropCollection) *Result {
 	if have.Dropping() { // another request's drop: both wait for its end
 		return &Result{Collection: have.Info()}
 	}
-	if no := s.rejectIfReferenced(have); no != nil {
+	if no := s.rejectIfReferenced(have, together); no != nil {
 		return no
 	}
 	if c.Name == api.PluginRecords && len(s.Plugins) > 0 {

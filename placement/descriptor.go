@@ -221,7 +221,7 @@ func (c *Fold) apply(s *State) *Result {
 	for _, v := range c.Views {
 		s.putView(v)
 	}
-	return s.dropCollection(&DropCollection{Request: c.Request, Name: source.Name})
+	return s.dropCollection(&DropCollection{Request: c.Request, Name: source.Name}, nil)
 }
 
 // define adds an unbuilt index in place of a failed or unbuilt one, or gives its Definition to the built

@@ -63,7 +63,7 @@ func (c *Command) changesJournal(v *View) bool {
 		heard, _ := v.CollectionByID(c.IndexHeard.Collection)
 		return heard.Renaming != nil
 	}
-	return c.CreateCollection != nil || c.DropCollection != nil || c.FinishDrop != nil || c.Rename != nil ||
+	return c.CreateCollection != nil || c.DropCollection != nil || c.DropAll != nil || c.FinishDrop != nil || c.Rename != nil ||
 		c.Clone != nil || c.Undrop != nil || c.Fold != nil || c.SetPolicy != nil || c.SetSettings != nil
 }
 

@@ -182,7 +182,7 @@ func (s *State) mirrorDrop(c *Collection, at uint64) {
 	before := *s
 	drop := &DropCollection{Request: api.RequestID{Time: at}, Name: c.Name}
 	if api.IsTemporary(c.Name) {
-		s.dropCollection(drop)
+		s.dropCollection(drop, nil)
 		return
 	}
 	s.leaveNameByDrop(c) // if there is no room, the primary has kept nothing either

@@ -146,9 +146,9 @@ func (s *State) fenceTargets(old, c *Collection) {
 }
 
 // rejectIfReferenced rejects the drop or the replacement of a collection that another one references.
-func (s *State) rejectIfReferenced(c *Collection) *Result {
+func (s *State) rejectIfReferenced(c *Collection, ignored map[string]bool) *Result {
 	for _, r := range s.Collections.Referrers(c.Name) {
-		if r.Collection.ID != c.ID {
+		if r.Collection.ID != c.ID && !ignored[r.Collection.Name] {
 			return refuse(api.CodeReferenceViolation, "%s: the field %s of %s references this collection (drop that reference first)", c.Name, r.Field, r.Collection.Name)
 		}
 	}

@@ -130,7 +130,7 @@ func (c *Rename) apply(s *State) *Result {
 		case c.Alike && !target.definedAs(all[i]):
 			return refuse(api.CodeCollectionExists, "the options, indexes or policies of %s were changed meanwhile (repeat the operation)", n.To)
 		default:
-			if no := s.rejectIfReferenced(target); no != nil {
+			if no := s.rejectIfReferenced(target, nil); no != nil {
 				return no
 			}
 			all = append(all, target)

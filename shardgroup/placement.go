@@ -353,7 +353,7 @@ func (p *Placement) Propose(ctx context.Context, data []byte) (any, error) {
 // changeTakenFull is takenFull of the placement group's entries.
 func changeTakenFull(data []byte) bool {
 	c, err := placement.DecodeCommand(data)
-	return err == nil && (c.DropCollection != nil || c.FinishDrop != nil || c.DropIndex != nil || c.EndMove != nil || c.MoveDone != nil)
+	return err == nil && (c.DropCollection != nil || c.DropAll != nil || c.FinishDrop != nil || c.DropIndex != nil || c.EndMove != nil || c.MoveDone != nil)
 }
 
 // Status is what this replica knows of itself.

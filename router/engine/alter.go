@@ -134,7 +134,7 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 	case api.AlterCreate, api.AlterCreateImplicitly:
 		c.CreateCollection = &placement.CreateCollection{Request: id, Name: name, Options: req.Options, Time: now, Implicit: req.Action == api.AlterCreateImplicitly}
 	case api.AlterDrop:
-		c.DropCollection = &placement.DropCollection{Request: id, Name: name, Retain: v.Level >= placement.Level4 && !IsSystem(name) && router.RejectVault(v, name, "undrop") == nil}
+		c.DropCollection = &placement.DropCollection{Request: id, Name: name, Retain: isRetained(v, name)}
 	case api.AlterRename, api.AlterClone, api.AlterUndrop, api.AlterPurge:
 		return r.changeName(ctx, req)
 	case api.AlterOptions:

@@ -189,3 +189,35 @@ func TestSchemaInferAndTypes(t *testing.T) {
 	r.says(r.run(`schema infer shop.users {"name":"Bob"}`), "from 1 document")
 	r.exits(exit.Refused, "schema types shop.users --language cobol")
 }
+
+func TestDropDatabaseIsOneChange(t *testing.T) {
+	t.Parallel()
+	r, ctx := newRestoreRig(t), t.Context()
+	r.shopWithReference()
+	r.run("reference add shop.customers favorite shop.orders") // a cycle
+	r.run(`put shop.alone x {}`)
+	r.run(`put crm.notes x {}`)
+	r.run("reference add crm.notes customer shop.customers")
+	m := r.mongo()
+	r.must(m.CreateView(ctx, "all", "orders", mongo.Pipeline{}))
+	r.must(r.db.CreateMaterializedView(ctx, client.View{Name: "shop.copy", On: "shop.orders", Pipeline: []client.D{{"$match": client.D{}}}}))
+	left := func(want int) {
+		t.Helper()
+		if names, err := m.ListCollectionNames(ctx, bsonOf()); len(names) != want || err != nil {
+			t.Fatalf("the database has %v, %v", names, err)
+		}
+	}
+	if err := m.Drop(ctx); err == nil || !strings.Contains(err.Error(), "crm.notes") {
+		t.Errorf("a reference from another database: %v", err)
+	}
+	left(5)
+	r.run("reference drop crm.notes customer")
+	r.must(m.Drop(ctx))
+	left(0)
+	r.run("collection undrop shop.customers")
+	r.run("collection undrop shop.orders")
+	r.run("get shop.customers ada")
+	r.run("get shop.orders o1")
+	r.run(`put shop.alone y {}`)
+	r.exits(exit.NotFound, "get shop.alone x")
+}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/router/catalog"
 )
 
@@ -166,5 +167,46 @@ func TestOneCatalog(t *testing.T) {
 		if left, err := shop.ListCollectionNames(ctx, bson.M{}); err != nil || len(left) > 0 {
 			t.Errorf("after dropDatabase: %v, %v", left, err)
 		}
+		page, err := root.AuditPage(ctx, 0, 1, 1<<20)
+		must(nil, err)
+		var dropped []string
+		for rest := page.Records; len(rest) > 0; {
+			var stored audit.Stored
+			stored, rest, err = audit.ReadStored(rest)
+			must(nil, err)
+			if stored.Action == "drop collection" {
+				dropped = append(dropped, stored.Collection)
+			}
+		}
+		if !slices.Contains(dropped, "shop.c") || !slices.Contains(dropped, "shop.fs.files") {
+			t.Errorf("the audit log has the drops of %v", dropped)
+		}
+	})
+}
+
+func TestRejectedDropIndexesKeepsAStandbysOwn(t *testing.T) {
+	t.Parallel()
+	ctx, main, spare := t.Context(), startStable(t), startStable(t)
+	defer stopDev(t, main)
+	defer stopDev(t, spare)
+	primary, standby := dial(t, main), dial(t, spare)
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, db := range []*client.DB{primary, standby} {
+		must(db.ChangeMembers(ctx, client.MembersRequest{Act: client.ActFinalize}))
+	}
+	must(primary.Collection("shop.c").Put(ctx, "a", client.D{}))
+	must(nil, standby.LinkFrom(ctx, primary, "dr", client.LinkSpec{All: true, Standby: true}))
+	must(standby.AwaitLink(ctx, primary, "dr"))
+	must(standby.Collection("shop.c").CreateIndex(ctx, client.Index{Fields: []string{"own"}}))
+	must(primary.Collection("shop.c").CreateIndex(ctx, client.Index{Fields: []string{"shared"}}))
+	must(standby.AwaitLink(ctx, primary, "dr"))
+	mongoAnswers(t, mongoClient(t, spare.MongoAddrs()[0]), []answer{
+		{`{"dropIndexes":"c","index":"*"}`, "standby"},
+		{`{"dropIndexes":"c","index":"own_1"}`, `"ok":1.0`},
 	})
 }

@@ -483,3 +483,30 @@ func TestUnfinishedCopyIsProtected(t *testing.T) {
 		t.Error("the copy was never seen")
 	})
 }
+
+func TestStandbyFollowsDropAll(t *testing.T) {
+	inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
+		main, spare := c[0], c[1]
+		main.write(`users/u {}`, `items/a {"user":"u"}`, `stays/a {}`)
+		main.cascade("items")
+		main.must(main.alter(api.AlterRequest{Name: "recent", Action: api.AlterCreateView, View: api.View{On: "items"}}))
+		spare.pullFrom(main, everything)
+		spare.catchUp(main)
+		all := []api.Descriptor{
+			{Collection: api.CollectionInfo{Name: "users"}}, {Collection: api.CollectionInfo{Name: "absent"}},
+			{Collection: api.CollectionInfo{Name: "items"}}, {View: &api.View{Name: "recent"}},
+		}
+		spare.fails(spare.node.DropAll(t.Context(), all[:3]), api.CodeWriteRejected, "standby")
+		spare.fails(spare.node.DropAll(t.Context(), all[3:]), api.CodeWriteRejected, "standby")
+		main.must(main.node.DropAll(t.Context(), all))
+		spare.catchUp(main)
+		for _, at := range c {
+			_, hasUsers := at.view().Collection("users")
+			_, hasItems := at.view().Collection("items")
+			if hasUsers || hasItems || at.view().ViewNamed("recent") != nil {
+				t.Errorf("%s has kept a part", at.name)
+			}
+			at.has("stays", `a {}`)
+		}
+	})
+}

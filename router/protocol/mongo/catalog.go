@@ -209,44 +209,17 @@ func runDropDatabase(ctx context.Context, c *call, r *reply) error {
 	if err := checkDatabase(c.db); err != nil {
 		return err
 	}
-	list, views, err := c.catalog(ctx, c.db)
-	if err == nil {
-		err = c.dropCollections(ctx, list)
-	}
-	for i := 0; i < len(views) && err == nil; i++ {
-		err = c.drop(ctx, api.AlterDropView, views[i].Name)
-	}
+	all, err := c.listed(ctx, c.db, api.DescribeRequest{})
 	if err != nil {
 		return err
 	}
-	if len(list) > 0 {
+	if e := c.engine.DropAll(ctx, all); e != nil {
+		return e
+	}
+	if slices.ContainsFunc(all, func(d api.Descriptor) bool { return d.View == nil }) {
 		r.string("dropped", c.db)
 	}
 	return nil
-}
-
-// dropsAtOnce is how many collections are dropped together. Their log entries share syncs.
-const dropsAtOnce = 32
-
-// dropCollections drops a referenced collection after those that reference it.
-func (c *call) dropCollections(ctx context.Context, list []api.CollectionInfo) error {
-	var referenced []api.CollectionInfo
-	var rejection error
-	for part := range slices.Chunk(list, dropsAtOnce) {
-		errs := make([]error, len(part))
-		c.s.o.Engine.Parallel(len(part), func(i int) { errs[i] = c.drop(ctx, api.AlterDrop, part[i].Name) })
-		for i, err := range errs {
-			if hasCode(err, api.CodeReferenceViolation) {
-				referenced, rejection = append(referenced, part[i]), err
-			} else if err != nil {
-				return err
-			}
-		}
-	}
-	if len(referenced) == len(list) { // none is left, or they form a cycle, or another database references them
-		return rejection
-	}
-	return c.dropCollections(ctx, referenced)
 }
 
 // databasesOf are the names of the databases of some collections.

@@ -235,6 +235,12 @@ func runDropIndexes(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
+	if stored, exists := c.s.o.Engine.Opts.Placement.View().Collection(d.Collection.Name); exists {
+		// A standby rejects the drop of its primary's index, and must do so before it has dropped one of its own.
+		if i := slices.IndexFunc(names, func(name string) bool { return !stored.HasOwnIndex(catalog.IndexName(name)) }); i > 0 {
+			names[0], names[i] = names[i], names[0]
+		}
+	}
 	for _, one := range names {
 		if err := c.dropIndex(ctx, d.Collection.Name, catalog.IndexName(one)); err != nil {
 			return err
