@@ -56,7 +56,7 @@ part_suites() {
     need_mongod
     for _ in 1 2 3; do
         rm -f "${APPS_DIR:-bin}"/suites/*/mongodb.xml
-        make suites
+        IDB_TEST_DEFAULT_SHARDS=1 make suites
     done
 }
 

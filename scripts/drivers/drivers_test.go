@@ -120,7 +120,11 @@ func startCluster(t *testing.T, size int, flags ...string) (nodes []*node, doors
 	}
 	all := strings.Join(clients, ",")
 	t.Setenv("IDB_ADDR", all)
-	run(t, "cluster", "init", "--shards=8", "--nodes", all)
+	args := []string{"cluster", "init", "--nodes", all}
+	if os.Getenv("IDB_TEST_DEFAULT_SHARDS") == "" { // a benchmark sets it
+		args = append(args, "--shards=8")
+	}
+	run(t, args...)
 	return nodes, doors
 }
 
