@@ -301,7 +301,7 @@ func (m *Migrator) run(ctx context.Context, down bool, do func(*execution) error
 	}
 	for x := (&execution{ledger: l, down: down}); ; x.ledger = l {
 		failure := do(x)
-		if failure == nil || ctx.Err() != nil {
+		if failure == nil || ctx.Err() != nil && !errors.Is(failure, errStale) {
 			return x.events, failure
 		}
 		switch l, err = m.load(ctx); {

@@ -51,7 +51,7 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 		record.results = []doc.Raw{outcome.encode(0, s.e.mayHaveKeys(tx))}
 		return record.write(ctx, tx, 1, s.e.Opts.Clock.Now())
 	})
-	if err = cmp.Or(local.unvalidated, err); err != nil && ctx.Err() != nil && !router.CodeOf(err).Unknown() {
+	if err != nil && ctx.Err() != nil && !router.CodeOf(err).Unknown() {
 		return nil, ctx.Err() // a rejection could be neither validated nor recorded
 	}
 	if e, _ := errors.AsType[*api.Error](err); record.id != "" && e != nil && e.Code < api.CodeNotLeader && !router.IsConflict(e.Code) {
@@ -90,9 +90,8 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 // validation that session.Transact makes after an error of the transaction's function.
 type localBackend struct {
 	backend
-	ended       bool            // by a lock or a commit
-	first       *placement.View // of the attempt's first local read; nil: there was none
-	unvalidated error           // why that validation has no result
+	ended bool            // by a lock or a commit
+	first *placement.View // of the attempt's first local read; nil: there was none
 }
 
 func (b *localBackend) Get(ctx context.Context, collection string, ids []string, at hlc.Timestamp) ([]*api.Document, error) {
@@ -121,12 +120,10 @@ func (b *localBackend) Commit(ctx context.Context, req *api.CommitRequest, repea
 		return b.backend.Commit(ctx, req, repeat)
 	}
 	reply, err := b.backend.Commit(commit.WithReadCatalog(ctx, first), req, repeat)
-	switch code := router.CodeOf(err); {
-	case err == nil || router.IsConflict(code) || code == api.CodeOutcomeExpired:
-	case code != api.CodeOK && code < api.CodeNotLeader: // a hook, for example, may have rejected an outdated value
+	code := router.CodeOf(err)
+	isRejection := code != api.CodeOK && code < api.CodeNotLeader && !router.IsConflict(code) && code != api.CodeOutcomeExpired
+	if isRejection { // a hook, for example, may have rejected an outdated value
 		err = api.Refuse(api.CodeTxnConflict, "%v", err)
-	default:
-		b.unvalidated = err
 	}
 	return reply, err
 }

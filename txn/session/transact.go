@@ -80,7 +80,7 @@ func backoff(ctx context.Context, attempt uint32) bool {
 }
 
 // readStale reports whether the error of a transaction's function may come from reads that missed
-// acknowledged writes. To find out, it commits the read set alone.
+// acknowledged writes. To find out, it commits the read set alone. Only a success rules that out.
 func (tx *Tx) readStale(ctx context.Context, cause error) bool {
 	code := codeOf(tx.backend, cause)
 	tx.mu.Lock()
@@ -97,7 +97,7 @@ func (tx *Tx) readStale(ctx context.Context, cause error) bool {
 		return false
 	}
 	_, err := tx.Commit(ctx)
-	return codeOf(tx.backend, err) == api.CodeTxnConflict
+	return err != nil
 }
 
 // snapshotAttempt is the first attempt in which a read-only transaction reads at a consistent snapshot.

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // offline is a backend for transactions that do no I/O. Any request panics.
@@ -202,5 +203,57 @@ func TestDroppedWhileCatalogIsUnavailable(t *testing.T) {
 	}
 	if _, err := tx.Commit(t.Context()); api.CodeOf(err) != api.CodeTxnConflict {
 		t.Errorf("the commit gives the code %d", api.CodeOf(err))
+	}
+}
+
+// laggingCluster has a document from the timestamp 1<<40 on, which is after its clock. It rejects the first commits.
+type laggingCluster struct {
+	lostCommit
+	rejections []api.Code
+	contention Contention
+}
+
+func (b *laggingCluster) Clock() Clock            { return b }
+func (b *laggingCluster) Contention() *Contention { return &b.contention }
+func (*laggingCluster) Now() hlc.Timestamp        { return 1 }
+func (*laggingCluster) Observe(uint64)            {}
+func (*laggingCluster) Correct(hlc.Timestamp)     {}
+
+func (*laggingCluster) Get(_ context.Context, _ string, ids []string, at hlc.Timestamp) ([]*api.Document, error) {
+	if at < 1<<40 {
+		return []*api.Document{nil}, nil
+	}
+	return []*api.Document{{ID: ids[0], Version: 1, Body: doc.EmptyMap()}}, nil
+}
+
+func (b *laggingCluster) Commit(context.Context, *api.CommitRequest, bool) (api.CommitReply, error) {
+	if len(b.rejections) == 0 {
+		return api.CommitReply{Time: 1 << 40}, nil
+	}
+	code := b.rejections[0]
+	b.rejections = b.rejections[1:]
+	return api.CommitReply{}, &api.Error{Code: code}
+}
+
+func TestErrorFromUnvalidatedReadsIsNotReturned(t *testing.T) {
+	for _, tc := range []struct {
+		rejections []api.Code
+		want       api.Code
+	}{
+		{[]api.Code{api.CodeTxnConflict}, api.CodeOK},
+		{[]api.Code{api.CodeTxnAborted}, api.CodeOK},
+		{[]api.Code{api.CodeUnavailable}, api.CodeOK},
+		{[]api.Code{api.CodeTimeout, api.CodeTimeout}, api.CodeTimeout},
+	} {
+		err := Transact(t.Context(), &laggingCluster{rejections: tc.rejections}, Options{}, func(tx *Tx) error {
+			found, err := tx.GetMany(t.Context(), "c", []string{"a"})
+			if err == nil && found[0] == nil {
+				return &api.Error{Code: api.CodeNotFound}
+			}
+			return err
+		})
+		if api.CodeOf(err) != tc.want || (err == nil) != (tc.want == api.CodeOK) {
+			t.Errorf("after %v: %v", tc.rejections, err)
+		}
 	}
 }
