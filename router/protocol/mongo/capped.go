@@ -168,6 +168,10 @@ func runCloneAsCapped(ctx context.Context, c *call, _ *reply) error {
 	if err != nil {
 		return err
 	}
+	create := api.AlterRequest{Name: to, Action: api.AlterCreate, Options: api.CollectionOptions{CappedBytes: size}}
+	if e := c.engine.Authorize(api.KindAlter, &create); e != nil {
+		return e
+	}
 	switch taken, err := c.describe(ctx, to); {
 	case err != nil:
 		return err
@@ -176,7 +180,7 @@ func runCloneAsCapped(ctx context.Context, c *call, _ *reply) error {
 	case taken != nil:
 		return refuse(codeNamespaceExists, "cloneCollectionAsCapped: the destination collection %s.%s already exists", c.db, c.text("toCollection"))
 	}
-	if err := c.alter(ctx, api.AlterRequest{Name: to, Action: api.AlterCreate, Options: api.CollectionOptions{CappedBytes: size}}); err != nil {
+	if err := c.alter(ctx, create); err != nil {
 		return err
 	}
 	var batch []engine.Insertion
