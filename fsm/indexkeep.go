@@ -32,6 +32,9 @@ func (a *applier) keepIndexes(set *indexSet, k countKey, id string, next *mvcc.R
 			}
 			looked = true
 		}
+		if a.level() >= placement.Level5 && x.Unchanged(old, next.Body) {
+			continue
+		}
 		x.KeysOfVersion(&a.room.old, id, old, was.created)
 		x.KeysOfVersion(&a.room.now, id, next.Body, next.Created)
 		if was.late {

@@ -149,6 +149,9 @@ func (x *indexMeter) measure(stored *newestReader) (work IndexWork, err error) {
 // measureVersion returns the size of a version's entries in the text and search indexes of a list, and of the
 // entries that change from the version before. It stops once the first size exceeds maxDocumentIndexBytes.
 func measureVersion(indexes []*groupIndex, id string, before, after doc.Raw) (all, changed int) {
+	if !slices.ContainsFunc(indexes, func(x *groupIndex) bool { return isAnalyzed(x) && !x.Unchanged(before, after) }) {
+		return 0, 0
+	}
 	room := measureRooms.Get().(*keysRoom)
 	defer measureRooms.Put(room)
 	for _, x := range indexes {

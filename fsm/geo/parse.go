@@ -126,9 +126,15 @@ func ParsedBytes(v doc.Raw) int { return 512 + 320*Positions(v) }
 
 // Parse reads and validates a stored value: a GeoJSON geometry or a legacy pair.
 func Parse(v doc.Raw) (Shape, error) {
+	if s, ok := cache.get(v); ok {
+		return s, nil
+	}
 	s, err := parse(v, true)
 	if err == nil && s.strict {
 		err = errors.New("a polygon with strict winding is allowed only in queries")
+	}
+	if err == nil {
+		cache.put(v, s)
 	}
 	return s, err
 }

@@ -69,9 +69,20 @@ func flag(on bool, bit byte) byte {
 }
 
 // ReadSpec reads one off the front.
-func ReadSpec(r *field.Reader) (s api.IndexSpec) {
+func ReadSpec(r *field.Reader) api.IndexSpec {
+	if len(r.B) > 0 && r.B[0] == Version3 {
+		ahead := *r
+		if s := readSpec(&ahead, Version3); ahead.Err() == nil && s.IsSearch() {
+			*r = ahead
+			return s
+		}
+	}
+	return readSpec(r, Version)
+}
+
+func readSpec(r *field.Reader, latest byte) (s api.IndexSpec) {
 	version, flags := r.U8(), r.U8()
-	if version > Version || flags&^specFlags != 0 {
+	if version > latest || flags&^specFlags != 0 {
 		r.Stop(field.ErrNewer)
 		return s
 	}

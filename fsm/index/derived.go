@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -29,6 +30,34 @@ func (x *Index) Configured() bool {
 // Analyzer is a Kind with an entry for each term of a text, whose entries can be thousands of times as large
 // as their document. The leader bounds them before it proposes a write.
 type Analyzer interface{ Analyzes() }
+
+// Reader is a Kind whose keys are so expensive that an update first compares the fields that they depend on.
+type Reader interface {
+	// Reads returns the paths of those fields, or nil if the index may read any.
+	Reads(x *Index) []string
+}
+
+// topLevel returns the names under which a body may have the beginnings of some paths.
+func topLevel(paths []string) (names []string) {
+	for _, path := range paths {
+		name, _, _ := strings.Cut(path, ".")
+		names = append(names, name, BodyPath(name))
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// Unchanged reports whether two versions of a document are known to have the same entries.
+func (x *Index) Unchanged(before, after doc.Raw) bool {
+	if x.reads == nil || len(before) == 0 || len(after) == 0 {
+		return false
+	}
+	return !slices.ContainsFunc(x.reads, func(name string) bool {
+		was, _ := doc.Field(before, name)
+		is, _ := doc.Field(after, name)
+		return !bytes.Equal(was, is)
+	})
+}
 
 // checkConfigurable rejects the options that no Configurable kind has.
 func (x *Index) checkConfigurable() error {

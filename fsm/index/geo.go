@@ -187,6 +187,9 @@ func (g *Geo) Keys(x *Index, k *Keys, body doc.Raw) {
 	}
 }
 
+// Reads implements Reader.
+func (*Geo) Reads(x *Index) []string { return x.Names() }
+
 // cells returns the keys of all locations that a filter finds at a path.
 func (g *Geo) cells(p *path, k *Keys, body doc.Raw) (keys [][]byte) {
 	add := func(v doc.Raw) {

@@ -2,6 +2,7 @@ package index
 
 import (
 	"bytes"
+	"slices"
 	"sort"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -16,6 +17,44 @@ func (x *Index) byFirst() *Index {
 	first := *x
 	first.spec.Fields, first.fields, first.spec.Sparse = x.spec.Fields[:1], x.fields[:1], false
 	return &first
+}
+
+// byRest is the index without its first field and its filter, or nil.
+func (x *Index) byRest() *Index {
+	if len(x.fields) == 1 {
+		return nil
+	}
+	rest := *x
+	rest.spec.Fields, rest.fields, rest.spec.Sparse = x.spec.Fields[1:], x.fields[1:], false
+	rest.spec.Partial, rest.partial = nil, Condition{}
+	return &rest
+}
+
+// First is a global index by its first field alone.
+func (x *Index) First() *Index { return x.first }
+
+// Rest is an index of all documents by the other fields of a global index, or nil if it has none.
+func (x *Index) Rest() *Index { return x.rest }
+
+// HasArrayInRest reports whether one of a global index's other fields leads to or through an array.
+func (x *Index) HasArrayInRest(id string, body doc.Raw) bool {
+	if x.rest == nil {
+		return false
+	}
+	var keys Keys
+	x.rest.keysOf(&keys, id, body)
+	return keys.Traits&Many != 0
+}
+
+// MayBeCut reports whether a field of a key may have been cut.
+func (x *Index) MayBeCut(key []byte) bool { return len(key) >= x.share }
+
+// HoldsAllMatches reports whether every document that a query finds under a key, other than null, has that key
+// among its Values. $type and a number in a path are narrower for a constraint than for a query.
+func (x *Index) HoldsAllMatches() bool { return !x.positional() && !x.partial.hasType() }
+
+func (c *Condition) hasType() bool {
+	return c.types != nil || slices.ContainsFunc(c.Of, func(part Condition) bool { return part.hasType() })
 }
 
 // Entries are a document's keys in a global index. A document whose first field is null or missing

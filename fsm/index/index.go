@@ -33,7 +33,9 @@ type Index struct {
 	order   *collation.Order // of strings; nil: by their bytes
 	wild    *wildcard        // nil: it is by its fields
 	first   *Index           // of a global index: the same by its first field alone
+	rest    *Index           // of a global index: all documents by its other fields; nil: it has none
 	stored  Part             // nil: entries store nothing
+	reads   []string         // of a Reader; nil: it may read any field
 	byID    bool             // a field or the filter reads _id
 	// exact: the keys are those that a unique index compares. Otherwise a document may have more, so
 	// that queries find it.
@@ -44,8 +46,8 @@ type Index struct {
 func New(spec *api.IndexSpec) (*Index, error) {
 	maxFields, maxPartial := limits(spec.Version)
 	switch {
-	case spec.Version > Version:
-		return nil, fmt.Errorf("the index has version %d, and this server supports up to %d (upgrade it)", spec.Version, Version)
+	case spec.Version > Latest(spec):
+		return nil, fmt.Errorf("the index has version %d, and this server supports up to %d (upgrade it)", spec.Version, Latest(spec))
 	case len(spec.Fields) == 0 || len(spec.Fields) > maxFields:
 		return nil, fmt.Errorf("an index has 1 to %d fields, not %d", maxFields, len(spec.Fields))
 	case len(spec.Fields) == 1 && spec.Fields[0].Path == doc.FieldID && spec.Kind == Ordered && (spec.Version < Version2 || len(spec.Collation) == 0):
@@ -89,13 +91,16 @@ func New(spec *api.IndexSpec) (*Index, error) {
 		}
 	}
 	if spec.Global {
-		x.first = x.byFirst()
+		x.first, x.rest = x.byFirst(), x.byRest()
 	}
 	if c, ok := x.kind.(Configurable); ok {
 		var err error
 		if x.kind, err = c.Configure(x); err != nil {
 			return nil, err
 		}
+	}
+	if r, ok := x.kind.(Reader); ok {
+		x.reads = topLevel(r.Reads(x))
 	}
 	return x, nil
 }

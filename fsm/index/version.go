@@ -18,9 +18,20 @@ const (
 	// partial filter as a query does, has the current collation keys, and accepts more
 	// definitions.
 	Version2 = 2
-	// Version is the latest one.
+	// Version3 is only of search and vector indexes, and needs cluster level 5. It has decimals and long vowels,
+	// and takes an empty vector for a missing one.
+	Version3 = 3
+	// Version is the latest one of all other indexes.
 	Version = Version2
 )
+
+// Latest is the latest version of an index's kind.
+func Latest(spec *api.IndexSpec) uint32 {
+	if spec.IsSearch() {
+		return Version3
+	}
+	return Version
+}
 
 // limits are how many fields a definition of a version has at most, and how many bytes its
 // filter, collation and projection have each.

@@ -42,7 +42,10 @@ func (m *ResidentMemory) Resize(r *Residence, bytes int64, evict func()) bool {
 	var evicted []func()
 	m.mu.Lock()
 	for other, drop := range m.all {
-		if m.used+bytes-r.bytes > m.most && time.Since(time.Unix(0, other.last.Load())) > columnIdle {
+		if m.used+bytes-r.bytes <= m.most {
+			break
+		}
+		if time.Since(time.Unix(0, other.last.Load())) > columnIdle {
 			evicted = append(evicted, drop)
 			m.releaseLocked(other)
 		}

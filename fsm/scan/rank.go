@@ -26,6 +26,7 @@ type RankKind struct {
 	Ordered bool
 	// Separate: each group is searched alone. In an fsm.Joint, entries with one key have no order.
 	Separate bool
+	InMemory string // what its plan calls the entries of a resident copy; empty: entries
 
 	// InFilter returns the specification that a filter implies, or nil. The function may be nil.
 	InFilter func(f *query.Filter) doc.Raw

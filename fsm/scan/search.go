@@ -78,6 +78,21 @@ func (s *Search) Wants(score float64) bool {
 	return order <= last
 }
 
+// Floor is the lowest score that may still enter the result, for a kind whose highest score is the best.
+func (s *Search) Floor() float64 {
+	order, isBounded := orderAt(s.x.q.Until)
+	if s.x.out.Full() {
+		last, _ := orderAt(s.x.out.Last())
+		if !isBounded || last < order {
+			order, isBounded = last, true
+		}
+	}
+	if !isBounded || order>>63 != 0 { // the latter is of a negative score
+		return math.Inf(-1)
+	}
+	return math.Float64frombits(^order &^ (1 << 63))
+}
+
 // Passed reports whether all documents with this score, and all better ones, were on earlier pages.
 func (s *Search) Passed(score float64) bool {
 	past, ok := orderAt(s.x.q.Past)
@@ -98,13 +113,16 @@ func (s *Search) Entries(keys index.Range, reverse bool, fn func(fsm.IndexEntry)
 // Resident reads the entries of one key, from memory if it can.
 func (s *Search) Resident(read *fsm.ResidentRead) error {
 	x, before := s.x, s.x.storage.Cost().Rows
-	entry, fetched := read.Entry, x.ran.Docs
+	entry, visited, fetched := read.Entry, x.ran.Entries[0], x.ran.Docs
 	read.Entry = func(e fsm.IndexEntry) bool { return s.visited() && entry(e) }
 	err := x.storage.Resident(0, s.Index, read)
 	rows := x.storage.Cost().Rows - before
-	s.inMemory += rows - min(rows, x.ran.Entries[0]+x.ran.Docs-fetched)
+	s.inMemory += rows - min(rows, x.ran.Entries[0]-visited+x.ran.Docs-fetched)
 	return cmp.Or(x.err, err)
 }
+
+// ReadInMemory counts the entries that a selective search has read in a resident copy.
+func (s *Search) ReadInMemory(entries int) { s.inMemory += uint64(entries) }
 
 // visited counts an entry, and reports whether the search may continue.
 func (s *Search) visited() bool {
@@ -262,7 +280,7 @@ func (s *Search) report() {
 		info.How += ", best first"
 	}
 	if s.inMemory > 0 {
-		info.How += ", from codes in memory"
+		info.How += ", from " + cmp.Or(s.kind.InMemory, "entries") + " in memory"
 	}
 	if x.q.Access.Explain {
 		info.Details = api.Append(nil, &api.IndexUse{Micros: uint64(time.Since(x.start).Microseconds()), Steps: []api.PlanStep{

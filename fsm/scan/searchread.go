@@ -22,6 +22,17 @@ func (s *Search) Total(key []byte) (fsm.Total, error) {
 	return t, cmp.Or(err, s.done())
 }
 
+// ResidentKeys returns the replica's summary of the index's keys with a prefix, or nil.
+func (s *Search) ResidentKeys(prefix []byte, summary func() fsm.Resident) (*fsm.ResidentKeys, error) {
+	snapshot, ok := s.x.storage.(interface {
+		ResidentKeys(in int, x *plan.Index, prefix []byte, summary func() fsm.Resident) (*fsm.ResidentKeys, error)
+	})
+	if !ok {
+		return nil, nil
+	}
+	return snapshot.ResidentKeys(0, s.Index, prefix, summary)
+}
+
 // Body reads a document for a Ranker that needs it to compute a score. It is valid until the next read. After an
 // error it is empty, and the request fails.
 func (s *Search) Body(p placement.PartitionID, id string) doc.Raw {

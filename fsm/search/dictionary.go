@@ -17,7 +17,7 @@ import (
 // against a shard group's index and records what it looks up. The search compiles it against the sums.
 type dictionary interface {
 	total(key []byte) fsm.Total
-	// first returns the least key in [from, to); nil: there is none.
+	// first returns the least key in [from, to); nil: there is none. That of a term may have no documents.
 	first(from, to []byte) []byte
 }
 
@@ -46,9 +46,24 @@ type groupDictionary struct {
 	search *scan.Search
 	known  map[string]fsm.Total
 	err    error
+	// vocabularies are those of the fields whose terms were searched, by the prefix of their keys; nil: there is none.
+	vocabularies map[string]*vocabularyView
+}
+
+// fieldPrefix is how the keys of all terms in a field begin, if a key or a bound is among them.
+func fieldPrefix(key []byte) []byte {
+	if key[0] != keyPosting {
+		return nil
+	}
+	return key[:bytes.IndexByte(key, 0)+1]
 }
 
 func (d *groupDictionary) total(key []byte) fsm.Total {
+	if v := d.vocabularies[string(fieldPrefix(key))]; v != nil {
+		if docs, ok := v.documents(key); ok {
+			return fsm.Total{Entries: docs}
+		}
+	}
 	t, known := d.known[string(key)]
 	if !known && d.err == nil {
 		t, d.err = d.search.Total(key)
@@ -58,6 +73,15 @@ func (d *groupDictionary) total(key []byte) fsm.Total {
 }
 
 func (d *groupDictionary) first(from, to []byte) (key []byte) {
+	prefix := fieldPrefix(from)
+	v, isOpen := d.vocabularies[string(prefix)]
+	if !isOpen && len(prefix) > 0 && d.err == nil {
+		v, d.err = openVocabulary(d.search, prefix)
+		d.vocabularies[string(prefix)] = v
+	}
+	if v != nil {
+		return v.first(from, to)
+	}
 	if d.err == nil {
 		d.err = d.search.Entries(index.Range{From: from, To: to}, false, func(e fsm.IndexEntry) bool {
 			key = bytes.Clone(e.Key)
@@ -159,50 +183,84 @@ func (f fuzzy) variants(d dictionary, field, term string) (all []variant) {
 	head = appendTerm(head, string(want[:fixed]))
 	head, want = head[:len(head)-1], want[fixed:]
 	to := index.After(head)
-	for key := d.first(head, to); key != nil && len(all) <= maxLeaves; {
-		edits, next := distance(want, key[len(head):len(key)-1], f.maxEdits)
-		if edits <= f.maxEdits {
-			all = append(all, variant{key, d.total(key).Entries, edits})
+	m := newMatcher(want, f.maxEdits)
+	from := slices.Clone(head)
+	for key := d.first(from, to); key != nil && len(all) <= maxLeaves; key = d.first(from, to) {
+		var edits int
+		edits, from = m.distance(key[len(head):len(key)-1], from[:len(head)])
+		if edits > f.maxEdits {
+			continue
 		}
-		if next == nil {
-			key = d.first(index.After(key), to)
-		} else {
-			key = d.first(slices.Concat(head, next), to)
+		if docs := d.total(key).Entries; docs > 0 {
+			all = append(all, variant{key, docs, edits})
 		}
 	}
 	slices.SortStableFunc(all, func(a, b variant) int { return cmp.Or(a.edits-b.edits, cmp.Compare(b.docs, a.docs)) })
 	return all[:min(len(all), f.maxExpansions)]
 }
 
-// distance is the number of edits between two words, if it is within a limit. If a prefix of have is already
-// too far away, next is above it, and no word from have up to next is within the limit.
-func distance(want []rune, have []byte, limit int) (edits int, next []byte) {
-	n := len(want) + 1
-	rows := make([]int, 3*n)
-	before, last, row := rows[:n], rows[n:2*n], rows[2*n:]
-	for j := range last {
-		last[j] = j
+// matcher measures the edits between a word and others. It keeps the rows for the beginning that these share.
+type matcher struct {
+	want  []rune
+	limit int
+	have  []rune // the characters of the last word that have rows
+	rows  []int  // after each number of them, the edits to each beginning of want
+}
+
+func newMatcher(want []rune, limit int) *matcher {
+	m := &matcher{want: want, limit: limit}
+	for j := range len(want) + 1 {
+		m.rows = append(m.rows, j)
 	}
-	for at, previous := 0, rune(-1); at < len(have); {
-		r, size := utf8.DecodeRune(have[at:])
-		row[0] = last[0] + 1
-		for j, w := range want {
-			if row[j+1] = min(last[j+1], row[j], last[j]) + 1; w == r {
-				row[j+1] = min(row[j+1], last[j])
-			} else if j > 0 && w == previous && want[j-1] == r {
-				row[j+1] = min(row[j+1], before[j-1]+1)
-			}
-		}
-		if slices.Min(row) > limit { // only a nearby character of want can do better in this place
-			next = append(slices.Clip(have[:at]), 0xff)
-			for _, w := range want[min(len(want), max(0, last[0]-limit-1)):min(len(want), last[0]+limit+1)] {
-				if other := utf8.AppendRune(slices.Clip(have[:at]), w); bytes.Compare(other, have) > 0 && bytes.Compare(other, next) < 0 {
-					next = other
-				}
-			}
-			return limit + 1, next
-		}
-		before, last, row, previous, at = last, row, before, r, at+size
+	return m
+}
+
+func (m *matcher) row(i int) []int { return m.rows[i*(len(m.want)+1):][:len(m.want)+1] }
+
+// extend makes r the character at position i, and returns the least number of edits in the new row.
+func (m *matcher) extend(i int, r rune) int {
+	if i < len(m.have) && m.have[i] == r {
+		return slices.Min(m.row(i + 1))
 	}
-	return last[n-1], nil
+	n := len(m.want) + 1
+	m.have, m.rows = append(m.have[:i], r), slices.Grow(m.rows[:(i+1)*n], n)[:(i+2)*n]
+	last, row := m.row(i), m.row(i+1)
+	row[0] = i + 1
+	least := row[0]
+	for j, w := range m.want {
+		edits := min(last[j+1], row[j], last[j]) + 1
+		if w == r {
+			edits = min(edits, last[j])
+		} else if i > 0 && j > 0 && w == m.have[i-1] && m.want[j-1] == r {
+			edits = min(edits, m.row(i - 1)[j-1]+1)
+		}
+		row[j+1], least = edits, min(least, edits)
+	}
+	return least
+}
+
+// distance returns the number of edits to a word, or more than the limit. It appends to dst a bound above the word:
+// none between them is within the limit.
+func (m *matcher) distance(word, dst []byte) (edits int, next []byte) {
+	i := 0
+	for at := 0; at < len(word); i++ {
+		r, size := utf8.DecodeRune(word[at:])
+		if m.extend(i, r) > m.limit {
+			return m.limit + 1, m.appendCloser(append(dst, word[:at]...), i, word[at:])
+		}
+		at += size
+	}
+	return m.row(i)[len(m.want)], append(append(dst, word...), 1)
+}
+
+// appendCloser appends the least character above rest that can do better at position i: a nearby one of want.
+func (m *matcher) appendCloser(dst []byte, i int, rest []byte) []byte {
+	var room [2][utf8.UTFMax]byte
+	best := append(room[0][:0], 0xff)
+	for _, w := range m.want[min(len(m.want), max(0, i-m.limit-1)):min(len(m.want), i+m.limit+1)] {
+		if other := utf8.AppendRune(room[1][:0], w); bytes.Compare(other, rest) > 0 && bytes.Compare(other, best) < 0 {
+			best = append(best[:0], other...)
+		}
+	}
+	return append(dst, best...)
 }

@@ -3,7 +3,9 @@ package search
 import (
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -99,7 +101,7 @@ func (m *mapping) indexesWhole(v doc.Raw) doc.Raw {
 	switch kind := v.Kind(); {
 	case !m.kinds[kind], isNumber && !isFinite(n), kind == doc.KindBinary && !isUUID(v):
 		return nil
-	case kind == doc.KindFloat && m.int64:
+	case (kind == doc.KindFloat || kind == doc.KindDecimal) && m.int64:
 		return doc.AppendFloat(nil, math.Trunc(n))
 	}
 	return v
@@ -112,8 +114,8 @@ func (t *textField) terms(term string, fn func(string)) {
 		fn(term)
 		return
 	}
-	if t.foldDiacritics {
-		term = analysis.WithoutDiacritics(term)
+	if t.fold != nil {
+		term = t.fold(term)
 	}
 	if t.tokenization == "rightEdgeGram" {
 		for n, start := 0, len(term); n < t.maxGrams && start > 0; n++ {
@@ -250,4 +252,12 @@ func (s *searchIndex) Check(_ *index.Index, body doc.Raw) *index.Misfit {
 		return tooManyEntries
 	}
 	return nil
+}
+
+// Reads implements index.Reader.
+func (s *searchIndex) Reads(*index.Index) []string {
+	if s.root.dynamic {
+		return nil
+	}
+	return slices.Collect(maps.Keys(s.root.fields))
 }

@@ -87,7 +87,7 @@ func TestFuzzyFindsAllVariants(t *testing.T) {
 	for range 100 {
 		query, f, want := word(), fuzzy{maxEdits: 1 + rng.IntN(2), maxExpansions: 1000}, 0
 		for _, term := range terms {
-			if edits, _ := distance([]rune(query), []byte(term), 100); edits <= f.maxEdits {
+			if edits, _ := newMatcher([]rune(query), 100).distance([]byte(term), nil); edits <= f.maxEdits {
 				want++
 			}
 		}

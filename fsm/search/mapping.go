@@ -44,7 +44,9 @@ type textField struct {
 	// Of autocomplete.
 	tokenization       string
 	minGrams, maxGrams int
-	foldDiacritics     bool
+	fold               func(string) string // removes diacritics; nil: they count
+
+	version uint32 // of the index
 }
 
 // wholeTypes are the types of fields that have no options, with their values.
@@ -52,7 +54,7 @@ var wholeTypes = map[string]doc.Kind{"boolean": doc.KindBool, "date": doc.KindTi
 
 // Spec validates the definition of a search index, and returns the index without a name.
 func Spec(definition doc.Raw) (api.IndexSpec, error) {
-	spec := api.IndexSpec{Kind: api.SearchIndex, Version: index.Version, Fields: []api.IndexField{{Path: allPaths}}, Options: definition}
+	spec := api.IndexSpec{Kind: api.SearchIndex, Version: index.Version3, Fields: []api.IndexField{{Path: allPaths}}, Options: definition}
 	_, err := index.New(&spec)
 	return spec, err
 }
@@ -67,9 +69,9 @@ func (*searchIndex) Configure(x *index.Index) (index.Kind, error) {
 	}
 	definition := newValue(spec.Options, "").object("mappings", "analyzer", "searchAnalyzer")
 	standard := analysis.AnalyzerNamed("lucene.standard")
-	text := readAnalyzers(definition, &textField{analyzer: standard, searchAnalyzer: standard})
+	text := readAnalyzers(definition, &textField{analyzer: standard, searchAnalyzer: standard, version: spec.Version})
 	s := &searchIndex{root: &mapping{}, dynamic: &mapping{strings: map[string]*textField{"": text}, multis: []string{""}, fields: map[string]*mapping{}, dynamic: true}}
-	s.dynamic.kinds = map[doc.Kind]bool{doc.KindNull: true, doc.KindInt: true, doc.KindFloat: true}
+	s.dynamic.kinds = map[doc.Kind]bool{doc.KindNull: true, doc.KindInt: true, doc.KindFloat: true, doc.KindDecimal: spec.Version >= index.Version3}
 	for _, kind := range wholeTypes {
 		s.dynamic.kinds[kind] = true
 	}
@@ -95,11 +97,15 @@ func (m *mapping) expansion() int {
 func readAnalyzers(v value, inherited *textField) *textField {
 	read := func(v value, absent *analysis.Analyzer) *analysis.Analyzer {
 		a := analysis.AnalyzerNamed(v.text(""))
+		if v.text("") == analysis.Folding && inherited.version < index.Version3 {
+			v.fail("the analyzer %s needs a new index at cluster level 5 (run idb cluster finalize)", analysis.Folding)
+		}
 		if a != nil {
 			return a
 		}
 		if v.present() {
-			v.fail("the analyzer %.40q is not supported (use lucene.standard, lucene.simple, lucene.whitespace, lucene.keyword, lucene.cjk or a language such as lucene.english)", v.text(""))
+			v.fail("the analyzer %.40q is not supported (use lucene.standard, lucene.simple, lucene.whitespace, lucene.keyword, lucene.cjk, "+
+				"idb.folding or a language such as lucene.english)", v.text(""))
 		}
 		return absent
 	}
@@ -107,6 +113,7 @@ func readAnalyzers(v value, inherited *textField) *textField {
 		analyzer:       read(v.field("analyzer"), inherited.analyzer),
 		searchAnalyzer: read(v.field("searchAnalyzer"), read(v.field("analyzer"), inherited.searchAnalyzer)),
 		ignoreAbove:    v.field("ignoreAbove").integer(math.MaxInt32, 0, math.MaxInt32),
+		version:        inherited.version,
 	}
 }
 
@@ -152,21 +159,35 @@ func (m *mapping) readType(name string, v value, text *textField) {
 			m.strings[name], m.multis = read(multi, options[:len(options)-1]), append(m.multis, name)
 		})
 	case "autocomplete":
-		t := readAnalyzers(v.object("type", "analyzer", "tokenization", "minGrams", "maxGrams", "foldDiacritics"), &textField{})
+		t := readAnalyzers(v.object("type", "analyzer", "tokenization", "minGrams", "maxGrams", "foldDiacritics"), &textField{version: text.version})
 		if !v.field("analyzer").present() {
 			t.analyzer = analysis.AnalyzerNamed("lucene.standard")
 		}
 		t.searchAnalyzer, t.tokenization = t.analyzer, v.field("tokenization").choice("edgeGram", "rightEdgeGram", "nGram")
 		t.maxGrams = v.field("maxGrams").integer(15, 1, maxGrams)
 		t.minGrams = v.field("minGrams").integer(min(2, t.maxGrams), 1, t.maxGrams)
-		t.foldDiacritics, m.autocomplete = v.field("foldDiacritics").flag(true), t
+		switch {
+		case !v.field("foldDiacritics").flag(true):
+		case t.version < index.Version3:
+			t.fold = analysis.WithoutDiacritics
+		default:
+			t.fold = analysis.WithoutAccents
+		}
+		m.autocomplete = t
 	case "token":
 		m.kinds[doc.KindString] = true
 		m.lowercase = v.object("type", "normalizer").field("normalizer").choice("none", "lowercase") == "lowercase"
 	case "number":
 		v.object("type", "representation", "indexIntegers", "indexDoubles")
 		m.kinds[doc.KindInt], m.kinds[doc.KindFloat] = v.field("indexIntegers").flag(true), v.field("indexDoubles").flag(true)
+		m.kinds[doc.KindDecimal] = m.kinds[doc.KindFloat] && text.version >= index.Version3
 		m.int64 = v.field("representation").choice("double", "int64") == "int64"
+	case "stringFacet", "numberFacet", "dateFacet": // a facet reads the documents
+		if text.version >= index.Version3 {
+			v.object("type")
+			return
+		}
+		fallthrough
 	default:
 		v.field("type").choice("string", "autocomplete", "token", "number", "date", "boolean", "objectId", "uuid", "document")
 		v.object("type")

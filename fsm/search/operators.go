@@ -20,11 +20,16 @@ const (
 
 var operators = []string{"text", "phrase", "autocomplete", "compound", "equals", "in", "range", "exists"}
 
+// EveryDocument is an operator that matches all documents. No entry has its path.
+var EveryDocument, _ = doc.FromJSON([]byte(`{"compound": {"mustNot": {"exists": {"path": "\u0001"}}}}`))
+
 // leaf is the documents with a key in a range.
 type leaf struct {
 	keys    index.Range
 	docs    int64 // in the whole cluster, if it is a term
 	negated bool
+	// averageLength is that of a term's field, if the term is scored alone.
+	averageLength float64
 }
 
 // compiler turns the operators of a query into scorers and their leaves.
@@ -36,6 +41,7 @@ type compiler struct {
 	expanded   int             // leaves, with the repeated ones
 	clauses    int
 	negated    bool
+	hasPhrase  bool
 }
 
 type leafKey struct {
@@ -53,7 +59,7 @@ func (c *compiler) leaf(keys index.Range, docs int64) int {
 		c.leafOf = map[leafKey]int{}
 	}
 	c.leafOf[key] = len(c.leaves)
-	c.leaves = append(c.leaves, leaf{keys, docs, c.negated})
+	c.leaves = append(c.leaves, leaf{keys: keys, docs: docs, negated: c.negated})
 	return len(c.leaves) - 1
 }
 
@@ -231,7 +237,9 @@ func (c *compiler) words(f field, tokens []analysis.Token, options fuzzy) (all [
 		var alternatives []scorer
 		for _, v := range variants {
 			similarity := 1 - float64(v.edits)/float64(max(utf8.RuneCountInString(t.Term), v.edits+1))
-			alternatives = append(alternatives, termScorer(c.leaf(index.PointOf(v.key), v.docs), bm25{s.weight * similarity, s.averageLength}))
+			leaf := c.leaf(index.PointOf(v.key), v.docs)
+			c.leaves[leaf].averageLength = s.averageLength
+			alternatives = append(alternatives, termScorer(leaf, bm25{s.weight * similarity, s.averageLength}))
 		}
 		all = append(all, best(alternatives))
 	}
@@ -252,6 +260,7 @@ func (c *compiler) sequence(f field, tokens []analysis.Token, options fuzzy, slo
 			words[i].leaves = append(words[i].leaves, c.leaf(index.PointOf(v.key), v.docs))
 		}
 	}
+	c.hasPhrase = true
 	return phraseScorer(words, slop, sum)
 }
 
@@ -289,21 +298,32 @@ func (c *compiler) autocomplete(o value) scorer {
 		o.field("path").fail("the index does not map %.80q to the type autocomplete", path)
 	}
 	return c.eachQuery(o.field("query"), fields, func(f field, tokens []analysis.Token) scorer {
+		isSequence := sequential && len(tokens) > 1
+		if !isSequence {
+			tokens = slices.DeleteFunc(tokens, f.isTooShort)
+		}
 		for i := range tokens {
 			tokens[i].Term = f.gram(tokens[i].Term)
 		}
-		if len(tokens) == 1 || !sequential {
-			tokens = slices.DeleteFunc(tokens, func(t analysis.Token) bool { return utf8.RuneCountInString(t.Term) < f.minGrams })
+		if !isSequence {
 			return anyOf(c.words(f, tokens, options))
 		}
 		return c.sequence(f, tokens, options, 0)
 	})
 }
 
+// isTooShort reports whether a word has fewer characters than a gram. A long vowel counts, even if the index lacks it.
+func (t *textField) isTooShort(token analysis.Token) bool {
+	if t.fold != nil {
+		token.Term = analysis.WithoutAccents(token.Term)
+	}
+	return utf8.RuneCountInString(token.Term) < t.minGrams
+}
+
 // gram is the longest term that the index has of a word.
 func (t *textField) gram(word string) string {
-	if t.foldDiacritics {
-		word = analysis.WithoutDiacritics(word)
+	if t.fold != nil {
+		word = t.fold(word)
 	}
 	runes := []rune(word)
 	n := min(len(runes), t.maxGrams)
@@ -332,7 +352,7 @@ func (c *compiler) equals(path string, v value) scorer {
 }
 
 func isOrdered(v doc.Raw) bool {
-	return slices.Contains([]doc.Kind{doc.KindInt, doc.KindFloat, doc.KindString, doc.KindTime, doc.KindObjectID}, v.Kind())
+	return slices.Contains([]doc.Kind{doc.KindInt, doc.KindFloat, doc.KindDecimal, doc.KindString, doc.KindTime, doc.KindObjectID}, v.Kind())
 }
 
 func (c *compiler) between(path string, o value) scorer {
@@ -358,7 +378,7 @@ func (c *compiler) between(path string, o value) scorer {
 		case v.raw.Kind() == doc.KindString && !m.kinds[doc.KindString] && (m.strings != nil || m.kinds[doc.KindTime]):
 			v.fail("the index does not map %.80q to the type token", path)
 		}
-		if n, ok := v.raw.Float(); ok && math.IsNaN(n) {
+		if n, ok := numberOf(v.raw); ok && math.IsNaN(n) {
 			return never
 		}
 		if class, *bound.end = key[:head+1], key; bound.name == "gt" || bound.name == "lte" {

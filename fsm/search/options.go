@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
@@ -147,7 +148,7 @@ func (v value) number(absent float64) float64 {
 		return absent
 	}
 	n, ok := numberOf(v.raw)
-	if !ok || !isFinite(n) {
+	if !ok || !isFinite(n) || v.raw.Kind() == doc.KindDecimal {
 		v.fail("must be a finite integer or double")
 	}
 	return n
@@ -166,6 +167,10 @@ func numberOf(v doc.Raw) (float64, bool) {
 	if v.Kind() == doc.KindInt {
 		n, _ := v.Int()
 		return float64(n), true
+	}
+	if d, ok := v.Decimal(); ok {
+		n, _ := strconv.ParseFloat(d.String(), 64) // beyond the range it is infinite
+		return n, true
 	}
 	return v.Float()
 }

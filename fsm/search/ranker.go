@@ -29,6 +29,7 @@ type ranker struct {
 	index     *index.Index
 	root      scorer
 	leaves    []leaf
+	hasPhrase bool
 	highlight *highlighter // nil: none
 }
 
@@ -62,6 +63,7 @@ func compile(spec doc.Raw, x *index.Index, d dictionary) (*ranker, error) {
 		}
 	}
 	r := &ranker{spec: spec, index: x, root: c.operator(v)}
+	r.hasPhrase = c.hasPhrase
 	r.leaves, r.highlight = c.leaves, newHighlighter(v.field("highlight"), c)
 	return r, v.err()
 }
@@ -103,7 +105,7 @@ func (r *ranker) record(d dictionary) (scan.Statistics, error) {
 }
 
 func (r *ranker) Count(_ context.Context, s *scan.Search) (scan.Statistics, error) {
-	d := &groupDictionary{search: s, known: map[string]fsm.Total{}}
+	d := &groupDictionary{search: s, known: map[string]fsm.Total{}, vocabularies: map[string]*vocabularyView{}}
 	stats, err := r.record(d)
 	if err != nil {
 		err = api.Refuse(api.CodeBadQuery, "%v", err)
@@ -143,10 +145,20 @@ func (r *ranker) evaluate(c *candidate) (float64, match) {
 	return float64(float32(min(score, math.MaxFloat32))), m
 }
 
-// Search is the MAXSCORE algorithm (Turtle and Flood, 1995), for a tree of operators. Some leaves are optional:
-// a document that has no others cannot match, or cannot reach the top-k. Only the remaining leaves supply candidates,
-// and the optional ones are looked up for a candidate while it can still reach the top-k.
+// Search implements scan.Ranker.
 func (r *ranker) Search(ctx context.Context, s *scan.Search) error {
+	if !s.Unscored {
+		if ok, err := r.searchWindows(ctx, s); ok || err != nil {
+			return err
+		}
+	}
+	return r.searchCursors(ctx, s)
+}
+
+// searchCursors is the MAXSCORE algorithm (Turtle and Flood, 1995), for a tree of operators. Some leaves are
+// optional: a document that has no others cannot match, or cannot reach the top-k. Only the remaining leaves supply candidates,
+// and the optional ones are looked up for a candidate while it can still reach the top-k.
+func (r *ranker) searchCursors(ctx context.Context, s *scan.Search) error {
 	keys, essential := make([]index.Range, len(r.leaves)), make([]int, len(r.leaves))
 	for i := range r.leaves {
 		keys[i], essential[i] = r.leaves[i].keys, i

@@ -20,6 +20,7 @@ const (
 type candidate struct {
 	has      []match
 	payloads [][]byte
+	shares   []float64      // of their highest scores, which the terms that are not read may have; nil: all
 	document func() doc.Raw // nil until all leaves are known
 	steps    int            // that phrases have taken for this document; see maxPhraseSteps
 }
@@ -56,6 +57,9 @@ func readPosting(payload []byte) (count, length uint64, distances []byte) {
 
 func termScorer(leaf int, s bm25) scorer {
 	return func(c *candidate) (float64, match) {
+		if c.has[leaf] != yes && c.shares != nil {
+			return s.weight * c.shares[leaf], c.has[leaf]
+		}
 		if c.has[leaf] != yes {
 			return s.weight, c.has[leaf]
 		}

@@ -217,6 +217,7 @@ func TestScoresAreClusterWide(t *testing.T) {
 			t.Fatal(spec, err)
 		}
 		same("with 16 groups", many.search(spec, api.FindRequest{}), before)
+		same("from storage", one.ranked(spec, api.FindRequest{}), before)
 		limit := 1 + rng.IntN(6)
 		same("with a limit", one.search(spec, api.FindRequest{Limit: uint64(limit)}), before[:min(limit, len(before))])
 		same("in pages", one.search(spec, api.FindRequest{Limit: 20, MaxDocs: 7}), before[:min(20, len(before))])
@@ -258,7 +259,8 @@ func TestTopKSkipsPostings(t *testing.T) {
 	if _, err := c.Write("n1", req); err != nil {
 		t.Fatal(err)
 	}
-	q := api.FindRequest{Rank: Value(t, `{"$search":{"text":{"path":"t","query":"common usual rare"}}}`)}
+	const phrase = `{"phrase":{"path":"t","query":"no such"}}` // so the postings are not read in memory
+	q := api.FindRequest{Rank: Value(t, `{"$search":{"compound":{"should":[{"text":{"path":"t","query":"common usual rare"}},`+phrase+`]}}}`)}
 	all, full, err := c.find(q)
 	if err != nil || len(all) != docs || full.Keys < 4*docs {
 		t.Fatalf("%d results of %d entries, %v", len(all), full.Keys, err)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -216,4 +217,12 @@ func (t *textIndex) Check(x *index.Index, body doc.Raw) *index.Misfit {
 		return tooManyEntries
 	}
 	return t.eachString(body, func(string, float64, *analysis.Language) {})
+}
+
+// Reads implements index.Reader.
+func (t *textIndex) Reads(x *index.Index) []string {
+	if t.wildcard {
+		return nil
+	}
+	return slices.AppendSeq(append(x.Names(), t.override), maps.Keys(t.weights))
 }

@@ -41,6 +41,7 @@ type field struct {
 	similarity string
 	key        []byte // of all its entries
 	nested     bool   // it lies in the objects of nestedRoot, and its entries have no code
+	version3   bool   // of its index
 }
 
 func init() { plan.Register(api.VectorIndex, &definition{}) }
@@ -141,8 +142,14 @@ func (*definition) Configure(x *index.Index) (index.Kind, error) {
 	case !slices.Equal(s.Fields, d.indexFields()):
 		return nil, errors.New("the fields of a vector search index are the vector fields of its definition")
 	}
+	for i := range d.vectors {
+		d.vectors[i].version3 = s.Version >= index.Version3
+	}
 	return d, nil
 }
+
+// Reads implements index.Reader.
+func (d *definition) Reads(x *index.Index) []string { return append(x.Names(), d.filters...) }
 
 // Ranges implements plan.Kind. The index serves no filter.
 func (*definition) Ranges(*index.Index, []query.Ask) ([]index.Range, bool) { return nil, false }
@@ -182,7 +189,7 @@ func (f *field) read(room []float32, holder doc.Raw, path string) ([]float32, er
 	if blocked {
 		return nil, errors.New("lies in an array (name that array as the index's nestedRoot)")
 	}
-	if value == nil {
+	if value == nil || f.version3 && isEmpty(value) {
 		return nil, nil
 	}
 	return f.parse(room, value)
@@ -190,7 +197,7 @@ func (f *field) read(room []float32, holder doc.Raw, path string) ([]float32, er
 
 // parse reads a vector that fits the field.
 func (f *field) parse(room []float32, value doc.Raw) ([]float32, error) {
-	v, err := appendVector(slices.Grow(room[:0], f.dimensions), value)
+	v, err := appendVector(slices.Grow(room[:0], f.dimensions), value, f.version3)
 	switch {
 	case err != nil:
 		return nil, err

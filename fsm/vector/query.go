@@ -23,11 +23,12 @@ const (
 )
 
 func init() {
-	scan.RegisterRank(Stage, scan.RankKind{ScoreName: "vectorSearchScore", Ordered: true, Choose: choose, New: newRanker, Limit: func(spec doc.Raw) uint64 {
-		limit, _ := doc.Field(spec, "limit")
-		n, _ := numberOf(limit)
-		return uint64(min(max(n, 0), maxLimit))
-	}})
+	scan.RegisterRank(Stage, scan.RankKind{ScoreName: "vectorSearchScore", InMemory: "codes", Ordered: true,
+		Choose: choose, New: newRanker, Limit: func(spec doc.Raw) uint64 {
+			limit, _ := doc.Field(spec, "limit")
+			n, _ := numberOf(limit)
+			return uint64(min(max(n, 0), maxLimit))
+		}})
 }
 
 // request is the specification of a $vectorSearch.
@@ -81,7 +82,7 @@ func parseRequest(spec doc.Raw, with query.Options) (r request, err error) {
 	case !exact && r.candidates < r.limit:
 		o.fail("numCandidates", "an approximate search needs at least as many as its limit, %d", r.limit)
 	}
-	if _, bad := appendVector(make([]float32, 0, 512), r.vector); bad != nil {
+	if _, bad := appendVector(make([]float32, 0, 512), r.vector, true); bad != nil {
 		o.fail("queryVector", "it %v", bad)
 	}
 	if preference := o.value("searchNodePreference"); preference != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strconv"
 
 	"github.com/impossibledb/idb/client/doc"
 )
@@ -24,8 +25,8 @@ const (
 const float64Tag = 0xcb
 
 // appendVector appends the elements of an array of numbers or of a binary vector, rounded to 32 bits. It
-// reads at most MaxDimensions. Errors continue a sentence about the value.
-func appendVector(dst []float32, v doc.Raw) ([]float32, error) {
+// reads at most MaxDimensions, and decimals only if told to. Errors continue a sentence about the value.
+func appendVector(dst []float32, v doc.Raw, decimals bool) ([]float32, error) {
 	start := len(dst)
 	subtype, data, isBinary := v.Binary()
 	var err error
@@ -33,7 +34,7 @@ func appendVector(dst []float32, v doc.Raw) ([]float32, error) {
 	case isBinary && subtype == binaryVector:
 		dst, err = appendBinary(dst, data)
 	case v.Kind() == doc.KindArray:
-		dst, err = appendArray(dst, v)
+		dst, err = appendArray(dst, v, decimals)
 	default:
 		err = fmt.Errorf("is %s, not an array of numbers or a binary vector", v.Kind().Phrase())
 	}
@@ -47,7 +48,7 @@ func appendVector(dst []float32, v doc.Raw) ([]float32, error) {
 
 var errTooLong = fmt.Errorf("has more than %d dimensions", MaxDimensions)
 
-func appendArray(dst []float32, v doc.Raw) ([]float32, error) {
+func appendArray(dst []float32, v doc.Raw, decimals bool) ([]float32, error) {
 	n := v.Len()
 	if n > MaxDimensions {
 		return dst, errTooLong
@@ -63,6 +64,9 @@ func appendArray(dst []float32, v doc.Raw) ([]float32, error) {
 			dst = append(dst, round32(x))
 		} else if x, ok := rest.Int(); ok {
 			dst = append(dst, round32(float64(x)))
+		} else if d, ok := rest.Decimal(); ok && decimals {
+			x, _ := strconv.ParseFloat(d.String(), 64) // beyond the range it is infinite
+			dst = append(dst, round32(x))
 		} else {
 			return dst, fmt.Errorf("has %s at position %d, not an integer or a double", rest.Kind().Phrase(), i)
 		}
@@ -105,6 +109,12 @@ func appendBinary(dst []float32, data []byte) ([]float32, error) {
 		return dst, fmt.Errorf("is a binary vector of the unknown element type %#x, or is cut short", kind)
 	}
 	return dst, nil
+}
+
+// isEmpty reports whether a value is a vector without elements.
+func isEmpty(v doc.Raw) bool {
+	subtype, data, isBinary := v.Binary()
+	return v.Kind() == doc.KindArray && v.Len() == 0 || isBinary && subtype == binaryVector && len(data) == 2
 }
 
 // hasBits reports whether a value is a binary vector of single bits.

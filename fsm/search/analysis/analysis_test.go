@@ -101,7 +101,7 @@ func FuzzTokens(f *testing.F) {
 		l := languages()[int(n)%len(languages())]
 		l.Terms(text, Sensitivity{}, func(string, bool) {})
 		last := Token{}
-		(&Analyzer{splitter(n >> 6), l}).Tokens(text, n&32 != 0, func(token Token) bool {
+		(&Analyzer{splitter(n >> 6), l, n&16 != 0}).Tokens(text, n&32 != 0, func(token Token) bool {
 			if token.Position < last.Position || token.Start < last.Start || utf8.ValidString(text) && !utf8.ValidString(text[token.Start:token.End]) {
 				t.Fatalf("%+v follows %+v", token, last)
 			}

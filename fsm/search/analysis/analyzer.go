@@ -16,6 +16,7 @@ type Token struct {
 type Analyzer struct {
 	splitter splitter
 	language *Language // nil: no stemming and no stop words
+	folds    bool      // it is Folding
 }
 
 type splitter uint8
@@ -32,6 +33,9 @@ const maxWordRunes = 255
 
 // AnalyzerNamed returns an analyzer such as lucene.standard or lucene.english; nil: there is none.
 func AnalyzerNamed(name string) *Analyzer {
+	if name == Folding {
+		return &Analyzer{folds: true}
+	}
 	name, ok := strings.CutPrefix(name, "lucene.")
 	if !ok {
 		return nil
@@ -57,6 +61,10 @@ func AnalyzerNamed(name string) *Analyzer {
 // Chinese, Japanese and Korean text is not split into words. Each character is a token, and so is each pair of
 // adjacent characters, at the position of the first. A query has only the pairs, unless a character stands alone.
 func (a *Analyzer) Tokens(text string, isQuery bool, fn func(Token) (more bool)) {
+	if a.folds {
+		foldedTokens(text, isQuery, fn)
+		return
+	}
 	if a.splitter == whole {
 		fn(Token{Term: text, End: len(text)})
 		return

@@ -1,0 +1,147 @@
+package fsm
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/mvcc"
+	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/placement"
+)
+
+// ResidentRead reads the entries of one key. Each one is either visible in a copy, or passed to Entry.
+type ResidentRead struct {
+	Key []byte
+	New func() Resident
+	// Suits reports whether the search can use a copy. Otherwise it builds another one. It may be nil.
+	Suits func(Resident) bool
+	// Copy searches a copy. It must ignore the entries that are not visible. Both stay valid until the snapshot is closed.
+	Copy  func(r Resident, visible func(p placement.PartitionID, id string) bool) (more bool)
+	Entry func(IndexEntry) (more bool)
+	// Selective: the search reads only a part of the copy, so the cost does not include its entries.
+	Selective bool
+}
+
+// ResidentKeys is a summary of all keys with a prefix. Each key ends at the first zero byte after that.
+type ResidentKeys struct {
+	Copy    Resident
+	Changed [][]byte // the keys whose entries may differ from those that were added, in order
+	IsWhole bool     // all entries that were added belong to the range
+}
+
+// resident returns the copy of some entries of a range, if one serves the snapshot.
+func (s *snapshot) resident(in int, x *plan.Index, read *ResidentRead, byKey bool) (v residentView, places []placement.PartitionID, err error) {
+	if s.visit == nil {
+		return v, nil, errClosed
+	}
+	if err := s.open(); err != nil {
+		return v, nil, err
+	}
+	if places, err = s.lies(in); err != nil {
+		return v, nil, err
+	}
+	head := mvcc.AppendNumbered(nil, 0, mvcc.KindIndex, x.Number)[groupBytes:]
+	v, fresh := s.m.residentOf(string(head)+string(read.Key), byKey, read.Suits)
+	if fresh != nil {
+		built, err := s.m.buildResident(fresh, read.New(), s.pace)
+		if err != nil {
+			return v, nil, err
+		}
+		if built.serves(s.at) {
+			v = built
+		}
+	}
+	// A copy that was built after its index was dropped is empty.
+	if _, live := s.m.view.Load().indexed(placement.IndexID(x.Number)); live == nil || !v.serves(s.at) {
+		return residentView{}, places, nil
+	}
+	// The copy may be younger than the reader: it has no entries of a partition that has left since.
+	if _, err := s.m.partitions(&s.of.Ranges[in]); err != nil {
+		return v, nil, err
+	}
+	s.m.keepResident(v)
+	return v, places, s.m.Here(s.resolved, places...)
+}
+
+// Resident reads the entries of one key like Entries, but in no order, and from memory if it can.
+func (s *snapshot) Resident(in int, x *plan.Index, read *ResidentRead) error {
+	v, places, err := s.resident(in, x, read, false)
+	if err != nil {
+		return err
+	}
+	if v.data == nil {
+		return s.Entries(in, x, index.Range{From: read.Key, To: index.After(read.Key)}, false, read.Entry)
+	}
+	if !read.Selective {
+		s.recent += uint64(v.entries)
+	}
+	more := read.Copy(v.data, s.visibleIn(in, places, &v))
+	for i := 0; i < len(v.changed) && more && err == nil; i++ {
+		row := slices.Concat(read.Key, []byte(v.changed[i]))
+		err = s.Entries(in, x, index.Range{From: row, To: index.After(row)}, false, func(e IndexEntry) bool {
+			more = read.Entry(e)
+			return false
+		})
+	}
+	return err
+}
+
+// ResidentKeys returns the summary of the keys with a prefix, or nil if the replica has none for the snapshot.
+func (s *snapshot) ResidentKeys(in int, x *plan.Index, prefix []byte, summary func() Resident) (*ResidentKeys, error) {
+	v, places, err := s.resident(in, x, &ResidentRead{Key: prefix, New: summary}, true)
+	if err != nil || v.data == nil {
+		return nil, err
+	}
+	isOutside := func(p placement.PartitionID) bool {
+		_, found := slices.BinarySearch(places, p)
+		return !found
+	}
+	isWhole := s.of.Ranges[in].Prefix == "" && !slices.ContainsFunc(v.partitions, isOutside)
+	return &ResidentKeys{Copy: v.data, Changed: v.sortedKeys(), IsWhole: isWhole}, nil
+}
+
+// ResidentKeys has no summary: a read would depend on all entries.
+func (*Glance) ResidentKeys(int, *plan.Index, []byte, func() Resident) (*ResidentKeys, error) {
+	return nil, nil
+}
+
+// visibleIn reports whether an entry of a copy belongs to the range, and has not changed.
+func (s *snapshot) visibleIn(in int, places []placement.PartitionID, v *residentView) func(placement.PartitionID, string) bool {
+	prefix, all := s.of.Ranges[in].Prefix, &s.m.residents
+	var row []byte
+	return func(p placement.PartitionID, id string) bool {
+		if _, ok := slices.BinarySearch(places, p); !ok || !strings.HasPrefix(id, prefix) {
+			return false
+		}
+		if len(v.changed) == 0 {
+			return true
+		}
+		row = mvcc.AppendEntry(row[:0], 0, 0, nil, p, id)
+		all.mu.RLock()
+		defer all.mu.RUnlock()
+		at, changed := v.position[string(row[keyHeader:])]
+		return !changed || at >= len(v.changed)
+	}
+}
+
+// Resident is Snapshot's.
+func (g *Glance) Resident(in int, x *plan.Index, read *ResidentRead) error {
+	id := placement.IndexID(x.Number)
+	traits := x.Traits
+	if g.planned != nil { // x has those of all groups of a Joint
+		traits = g.planned.find(id).traits
+	}
+	g.searched(in, indexSpan(id, read.Key, index.After(read.Key)), seenIndex{id, traits})
+	return g.snapshot.Resident(in, x, read)
+}
+
+// Resident is Snapshot's.
+func (j *Joint) Resident(in int, x *plan.Index, read *ResidentRead) error {
+	for _, g := range j.each {
+		if err := g.Resident(in, x, read); err != nil {
+			return err
+		}
+	}
+	return nil
+}
