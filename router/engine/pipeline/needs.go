@@ -40,6 +40,12 @@ func needsOf(steps []doc.Raw, opts query.Options) (n needs) {
 		case "$group", "$sortByCount", "$bucket", "$bucketAuto", "$replaceWith", "$replaceRoot":
 			n.expression(spec)
 			return n
+		case "$searchMeta":
+			for facets := valueAt(spec, []string{"facet", "facets"}).Iter(); facets.Next(); {
+				path, _ := valueAt(facets.Value(), []string{"path"}).Str()
+				n.path(path)
+			}
+			return n
 		case "$count":
 			return n
 		case "$project":

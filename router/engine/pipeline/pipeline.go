@@ -181,7 +181,6 @@ var stages map[string]stageReader
 var reporting = []string{
 	"$changeStream", "$changeStreamSplitLargeEvent", "$collStats", "$currentOp", "$indexStats", "$listCatalog", "$listClusterCatalog",
 	"$listLocalSessions", "$listSampledQueries", "$listSearchIndexes", "$listSessions", "$planCacheStats", "$querySettings", "$queryStats",
-	"$searchMeta",
 }
 
 // collectionless are those of reporting that cannot be in a pipeline over a collection.
@@ -196,9 +195,10 @@ func init() {
 		"$validate": {read: readValidate},
 		"$redact":   {read: readRedact}, "$facet": {read: readFacet}, "$lookup": {read: readLookup}, "$graphLookup": {read: readGraphLookup},
 		"$unionWith": {read: readUnionWith}, "$setWindowFields": {read: readWindows}, "$fill": {read: readFill}, "$densify": {read: readDensify},
-		"$search":    {read: readSearch, first: true},
-		"$geoNear":   {read: readGeoNear},
-		"$documents": {read: readDocuments, first: true}, "$out": {read: readOut, last: true}, "$merge": {read: readMerge, last: true},
+		"$search":     {read: readSearch, first: true},
+		"$searchMeta": {read: readSearchMeta, first: true},
+		"$geoNear":    {read: readGeoNear},
+		"$documents":  {read: readDocuments, first: true}, "$out": {read: readOut, last: true}, "$merge": {read: readMerge, last: true},
 		"$vectorSearch": {read: readVectorSearch, first: true}, "$rankFusion": {read: readRankFusion},
 	}
 }
