@@ -241,6 +241,14 @@ func (c *Collection) ExpireIndex(ctx context.Context, name string, after time.Du
 		&api.ChangeIndexRequest{Collection: c.name, Name: name, Change: api.ExpireIndex, After: uint64(after / time.Second), RequestID: c.db.NewRequestID()}, new(api.IndexInfo))
 }
 
+// SetIndexGlobal makes an index global, or local again. Queries use it throughout. AwaitIndex waits for the global
+// entries. If a document has more than 1,000 values in the index, it stays local.
+func (c *Collection) SetIndexGlobal(ctx context.Context, name string, global bool) error {
+	x := api.IndexInfo{Spec: api.IndexSpec{Name: name, Global: global}}
+	return c.change(ctx, "change index", api.KindAlter,
+		&api.AlterRequest{Name: c.name, Action: api.AlterGlobalIndex, Index: x, RequestID: c.db.NewRequestID()}, new(api.Descriptor))
+}
+
 // change sends a change of the catalog. It is done once, however often it has to be sent.
 func (c *Collection) change(ctx context.Context, op string, kind api.Kind, ask, answer api.Message) error {
 	ctx, cancel := c.db.bound(ctx)

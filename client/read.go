@@ -448,6 +448,9 @@ func each(n int, f func(int) error) error {
 
 // Count is the number of documents; with Prefix, of those whose ID begins so.
 func (c *Collection) Count(ctx context.Context, opts ...ReadOption) (uint64, error) {
+	if r := readingOf(opts); r.level == api.LevelStale && r.prefix == "" {
+		return c.CountWhere(ctx, nil, opts...)
+	}
 	s, err := c.Stats(ctx, opts...)
 	return s.Documents, err
 }

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
@@ -18,15 +19,21 @@ import (
 
 const unboundDetail = "the collection was renamed or dropped since the request was routed"
 
-// bound is the oldest epoch by which requests may be routed to a collection, or to its entries by value.
+// bound is the oldest epoch by which requests may be routed to a collection, or to its entries by value. An index
+// may have become local and global again, so its entries also need the epoch of the last change.
 func (v *view) bound(c placement.CollectionID) placement.Epoch {
-	if id, ofIndex := unique.OfIndex(c); ofIndex {
+	id, ofIndex := unique.OfIndex(c)
+	if ofIndex {
 		c = v.owners.Get(id)
 	}
-	if s := v.indexes.Get(unique.OfFields(c)); s != nil {
-		return s.bound
+	s := v.indexes.Get(unique.OfFields(c))
+	switch {
+	case s == nil:
+		return 0
+	case ofIndex && !mutant.On(mutant.GlobalGenerationsAlike):
+		return max(s.bound, s.epoch)
 	}
-	return 0
+	return s.bound
 }
 
 // Bound is SetIndexes.Bound as the group has it.

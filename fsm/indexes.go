@@ -256,6 +256,10 @@ func (a *applier) setIndexes(c *SetIndexes) error {
 	for i := range c.Indexes {
 		d := &c.Indexes[i]
 		if x := have.find(d.ID); x != nil {
+			x, err := a.withGlobal(x, d.Spec.Global)
+			if err != nil {
+				return fmt.Errorf("index %d of collection %d: %w", d.ID, c.Collection, err)
+			}
 			list = append(list, x)
 			continue
 		}
@@ -320,6 +324,7 @@ func (a *applier) dropIndexes(c placement.CollectionID) error {
 func (m *Machine) IndexSet(c placement.CollectionID) (set placement.IndexSet) {
 	if s := m.view.Load().indexes.Get(c); s != nil {
 		set.At, set.Prepared = s.at, s.bound != 0 && len(m.IntentsIn(&Range{Collection: c})) > 0
+		set.Locked = m.locksRemovedEntries()
 		for _, x := range s.list {
 			if x.built && x.misfits > 0 {
 				set.Failed = append(set.Failed, placement.IndexFailed{Collection: c, Index: x.id, Reason: x.failure()})

@@ -59,6 +59,9 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 			}
 			continue
 		}
+		if no := a.view.staleEntries(r, epoch); no != nil {
+			return no, nil
+		}
 		if h, id := a.m.held.intentIn(p, r, self); h != nil {
 			return heldBy(h, r.Collection, id), nil
 		}
@@ -430,6 +433,9 @@ func (m *Machine) Verify(parts []PartitionPart, epoch placement.Epoch) (no *txn.
 		for j := range p.Part.Ranges {
 			rg := &p.Part.Ranges[j]
 			r, err := l.rows()
+			if no := m.view.Load().staleEntries(rg, epoch); no != nil {
+				return no, nil
+			}
 			if err == nil {
 				err = m.routed(rg.Collection, epoch)
 			}

@@ -69,7 +69,7 @@ func (c *Collection) listKeys() (keys []string) {
 		add(listEpochs, uint64(epoch))
 	}
 	for i := range c.Indexes {
-		if x := &c.Indexes[i]; x.Spec.ByValue() {
+		if x := &c.Indexes[i]; x.Spec.ByValue() || x.Releasing {
 			add(listByValue, uint64(x.ID))
 		}
 	}
@@ -256,7 +256,7 @@ func (s Collections) Audited() iter.Seq[*Collection] { return s.list(listAudited
 // WithIndex returns the collection of a unique or global index.
 func (s Collections) WithIndex(id IndexID) (*Collection, bool) {
 	for c := range s.list(listByValue, uint64(id)) {
-		return c, slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.ID == id && x.Spec.ByValue() })
+		return c, slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.ID == id && (x.Spec.ByValue() || x.Releasing) })
 	}
 	return nil, false
 }

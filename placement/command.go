@@ -77,6 +77,8 @@ type Command struct {
 	NoteErasure   *NoteErasure
 	Mirror        *Mirror
 	DropAll       *DropAll
+	SetGlobal     *SetGlobal
+	Converted     *Converted
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By

@@ -19,7 +19,7 @@ import (
 //	IndexFailed, of a unique one: two documents have the same value. Groups remove it, and it
 //	stays in the catalog with the reason until it is dropped or created again
 //	DropIndex: it is gone from the catalog, and then from the groups
-//	DropIndex, of a global one that queries use: it is Dropped → IndexHeard: the group has removed it →
+//	DropIndex, of one whose entries by value queries use: it is Dropped → IndexHeard: the group has removed it →
 //	all have: it is gone from the catalog, and writes do not keep it any more
 //
 // A group gets the whole list of a collection's indexes whenever it changes (SetIndexes in
@@ -33,19 +33,22 @@ type Index struct {
 	// Unheard, of an index with entries by value, are the groups that do not know it yet,
 	// ascending. Until all do, writes give up the values that documents had, and take none: a
 	// write that does not know the index may follow, and would leave them behind. Of a Dropped
-	// one they are the groups that have not removed it yet.
+	// or Releasing one they are the groups that have not removed the entries yet.
 	Unheard []GroupID
 	// Epoch, of an index with entries by value, is the one that it began, or that began when all
 	// groups knew it: a group refuses writes that were routed by an older map, for they keep the
 	// index less.
 	Epoch Epoch
-	// Dropped: a global index is gone for clients, and writes go on to keep it. Until all groups
+	// Dropped: the index is gone for clients, and writes go on to keep it. Until all groups
 	// have removed it, a node that has not heard of its end finds documents by its entries.
 	Dropped bool
 	Failed  string // why there can be no such unique index, for people; empty: it has not failed
 	// Definition is MongoDB's definition as the index was created; nil: it has none.
 	Definition []byte
 	Own        bool // it was created at an exact standby; see ownindexes.go
+	// GlobalAt is when it last became global, and is in the IDs of its entries; 0: never, or before level 5.
+	GlobalAt              uint64
+	Converting, Releasing bool // it is becoming global, or local; see globalindex.go
 
 	keys *index.Index // of one with entries by value
 }
@@ -55,16 +58,16 @@ func (x *Index) Keys() *index.Index { return x.keys }
 
 // Holds says whether writes keep entries by value for the index: it is unique or global, and has not
 // failed.
-func (x *Index) Holds() bool { return x.Spec.ByValue() && x.Failed == "" }
+func (x *Index) Holds() bool { return (x.Spec.ByValue() || x.Releasing) && x.Failed == "" }
 
 // Usable says that every group has built the index, and that queries may use it.
 func (x *Index) Usable() bool {
-	return !x.Spec.Hidden && !x.Dropped && x.Failed == "" && (len(x.Building) == 0 || mutant.On(mutant.IndexUsedEarly))
+	return !x.Spec.Hidden && !x.Dropped && x.Failed == "" && (len(x.Building) == 0 || x.Converting || mutant.On(mutant.IndexUsedEarly))
 }
 
 // Info is the index as clients see it.
 func (x *Index) Info() api.IndexInfo {
-	info := api.IndexInfo{ID: uint32(x.ID), Spec: x.Spec, CreatedAt: x.CreatedAt, Failed: x.Failed, Definition: x.Definition}
+	info := api.IndexInfo{ID: uint32(x.ID), Spec: x.Spec, CreatedAt: x.CreatedAt, Failed: x.Failed, Definition: x.Definition, GlobalAt: x.GlobalAt}
 	for _, g := range x.Building {
 		info.Building = append(info.Building, uint32(g))
 	}
@@ -212,6 +215,9 @@ func (c *CreateIndex) apply(s *State) *Result {
 	if c.Replace && !x.Spec.Equal(&spec) {
 		kept = slices.DeleteFunc(kept, func(other Index) bool { return other.ID == x.ID })
 	} else if ok && x.Failed == "" {
+		if s.Level >= Level5 && x.Spec.Global { // an application that creates its indexes at each start keeps working
+			spec.Global = true
+		}
 		switch {
 		case !x.Spec.Equal(&spec):
 			return c.nameTaken(spec.Name)
@@ -234,6 +240,9 @@ func (c *CreateIndex) apply(s *State) *Result {
 	}
 	s.NextIndex++
 	x = &Index{ID: s.NextIndex, Spec: spec, CreatedAt: c.Time, Building: s.groupIDs(), Definition: c.Definition}
+	if spec.Global && s.Level >= Level5 {
+		x.GlobalAt = max(c.Time, 1)
+	}
 	if spec.ByValue() {
 		s.Epoch++
 		x.Epoch, x.Unheard = s.Epoch, slices.Clone(x.Building)
@@ -304,7 +313,7 @@ func replaces(spec, old *api.IndexSpec) bool {
 
 // IndexOf is an index as a client was told of it.
 func IndexOf(i *api.IndexInfo) Index {
-	x := Index{ID: IndexID(i.ID), Spec: i.Spec, CreatedAt: i.CreatedAt, Failed: i.Failed}
+	x := Index{ID: IndexID(i.ID), Spec: i.Spec, CreatedAt: i.CreatedAt, Failed: i.Failed, GlobalAt: i.GlobalAt}
 	for _, g := range i.Building {
 		x.Building = append(x.Building, GroupID(g))
 	}
@@ -314,8 +323,10 @@ func IndexOf(i *api.IndexInfo) Index {
 
 // parse makes an index with entries by value what writers use.
 func (x *Index) parse() {
-	if x.Spec.ByValue() {
-		x.keys, _ = index.New(&x.Spec) // it was checked
+	spec := x.Spec
+	spec.Global = spec.Global || x.Releasing
+	if spec.ByValue() {
+		x.keys, _ = index.New(&spec) // it was checked
 	}
 }
 
@@ -345,7 +356,9 @@ func (c *DropIndex) apply(s *State) *Result {
 		return no
 	}
 	all := slices.Clone(have.Indexes)
-	if x := &all[at]; x.Spec.Global && x.Failed == "" && len(x.Building) == 0 && !mutant.On(mutant.GlobalEndsEarly) {
+	x := &all[at]
+	isRead := x.Holds() && len(x.Building) == 0 && (!x.Spec.Unique || s.Level >= Level5)
+	if isRead && !mutant.On(mutant.GlobalEndsEarly) {
 		x.Dropped, x.Unheard = true, s.groupIDs()
 	} else {
 		all = slices.Delete(all, at, at+1)
@@ -402,12 +415,19 @@ func (s *State) indexHeard(c *IndexHeard) *Result {
 		return &Result{} // told before, or it was dropped
 	}
 	x := &all[at]
+	if s.Level >= Level5 && x.isChanging() && c.At < have.IndexesAt {
+		return &Result{} // it may confirm an earlier step
+	}
 	x.Unheard = slices.DeleteFunc(slices.Clone(x.Unheard), func(g GroupID) bool { return g == c.Group })
 	if len(x.Unheard) > 0 {
 		return s.changeIndexes(have, all, false)
 	}
 	if x.Dropped {
 		return s.changeIndexes(have, slices.Delete(all, at, at+1), false)
+	}
+	if !x.Spec.ByValue() {
+		x.Releasing, x.keys = false, nil
+		return s.changeIndexes(have, all, false)
 	}
 	s.Epoch++
 	x.Epoch = s.Epoch
@@ -422,7 +442,7 @@ func (s *State) numberedIndex(collection CollectionID, id IndexID) (c Collection
 
 func (c *IndexFailed) apply(s *State) *Result {
 	have, all, at := s.numberedIndex(c.Collection, c.Index)
-	if at < 0 || len(all[at].Building) == 0 || all[at].Failed != "" {
+	if at < 0 || len(all[at].Building) == 0 || all[at].Failed != "" || all[at].Converting {
 		return &Result{} // told before, or it was dropped
 	}
 	all[at].Building, all[at].Unheard, all[at].Failed = nil, nil, c.Reason
@@ -431,7 +451,7 @@ func (c *IndexFailed) apply(s *State) *Result {
 
 func (s *State) indexBuilt(c *IndexBuilt) *Result {
 	have, all, at := s.numberedIndex(c.Collection, c.Index)
-	if at < 0 || !slices.Contains(all[at].Building, c.Group) {
+	if at < 0 || !slices.Contains(all[at].Building, c.Group) || all[at].Converting {
 		return &Result{} // told before, or it was dropped
 	}
 	all[at].Building = slices.DeleteFunc(slices.Clone(all[at].Building), func(g GroupID) bool { return g == c.Group })
@@ -445,6 +465,7 @@ type IndexSet struct {
 	// Failed are those whose build has found documents that do not fit.
 	Failed   []IndexFailed
 	Prepared bool // it has a Bound, and a prepared transaction writes to it
+	Locked   bool // a prepared transaction depends on entries by value that the group has removed
 }
 
 // IndexStep is what a group led here, or the catalog, is to learn of indexes.
@@ -500,8 +521,8 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uin
 			}
 		}
 		for j := range c.Indexes {
-			if slices.Contains(c.Indexes[j].Unheard, g) {
-				step.Heard = append(step.Heard, c.Indexes[j].ID)
+			if x := &c.Indexes[j]; slices.Contains(x.Unheard, g) && !(have.Locked && x.isChanging()) {
+				step.Heard = append(step.Heard, x.ID)
 			}
 			// Whoever gives values their entries tells it (package router).
 			if x := &c.Indexes[j]; !x.Spec.ByValue() && slices.Contains(x.Building, g) && slices.Contains(have.Built, x.ID) {
@@ -556,6 +577,9 @@ func (c *CreateIndex) fields(f *codec) {
 
 func (c *CreateIndex) traits() traits {
 	level := levelIf(c.Spec.Version >= index.Version2 || c.Definition != nil || c.Replace, Level4)
+	if c.Spec.IsSearch() && c.Spec.Version >= index.Version3 {
+		level = Level5
+	}
 	return traits{
 		kind: kindCreateIndex, version: indexesVersion, level: level,
 		request: &c.Request, name: c.Collection, grows: true, revises: (*State).collectionPart,

@@ -144,7 +144,7 @@ func TestGlobalIndexLife(t *testing.T) {
 	}
 	heard := func(id IndexID) {
 		for _, g := range m.View().Groups {
-			apply(Command{IndexHeard: &IndexHeard{Collection: 1, Index: id, Group: g.ID}})
+			apply(Command{IndexHeard: &IndexHeard{Collection: 1, Index: id, Group: g.ID, At: first(m.View()).IndexesAt}})
 		}
 	}
 	create(2)

@@ -129,6 +129,9 @@ func indexSteps(c *Collection, want []api.IndexInfo, at uint64) (steps []operati
 		if after := want[i].Spec.ExpireAfter; after != x.Spec.ExpireAfter {
 			steps = append(steps, &ExpireIndex{Collection: c.Name, Name: name, After: after})
 		}
+		if global := want[i].Spec.Global; global != x.Spec.Global {
+			steps = append(steps, &SetGlobal{Collection: c.Name, Name: name, Global: global, Time: at})
+		}
 	}
 	for _, x := range want {
 		steps = append(steps, &CreateIndex{Collection: c.Name, Spec: x.Spec, Time: at, Definition: x.Definition, Unbuilt: x.Unbuilt})
@@ -143,6 +146,7 @@ func isAdjustable(have, want *api.IndexInfo) bool {
 	}
 	adjusted := have.Spec
 	adjusted.Hidden, adjusted.ExpireAfter = want.Spec.Hidden, want.Spec.ExpireAfter
+	adjusted.Global = want.Spec.Global
 	return have.Failed == "" && adjusted.Equal(&want.Spec)
 }
 

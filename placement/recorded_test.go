@@ -31,6 +31,10 @@ func fill(v reflect.Value, rng *rand.Rand) {
 		for i := range 8 { // nor exact standbys
 			fill(v.Field(i), rng)
 		}
+	case v.Type() == reflect.TypeFor[api.IndexInfo]():
+		for i := range 7 { // nor the time at which an index became global
+			fill(v.Field(i), rng)
+		}
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
 			if v.Field(i).CanSet() {

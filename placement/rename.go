@@ -260,6 +260,10 @@ func (s *State) clone(c *Clone) *Result {
 			continue
 		}
 		s.NextIndex++
+		if x.Converting || x.Releasing {
+			x.Converting, x.Releasing, x.Unheard, x.keys = false, false, nil, nil
+			x.parse()
+		}
 		if x.ID, x.Building = s.NextIndex, s.groupIDs(); x.Spec.ByValue() {
 			x.Epoch, x.Unheard = s.Epoch+1, s.groupIDs()
 		}

@@ -232,8 +232,9 @@ func (s *State) retire() {
 		// Nobody waits for a word of it.
 		for _, c := range slices.Backward(slices.Collect(s.Collections.Unsettled())) {
 			for _, x := range c.Indexes {
-				s.indexHeard(&IndexHeard{Collection: c.ID, Index: x.ID, Group: g})
+				s.indexHeard(&IndexHeard{Collection: c.ID, Index: x.ID, Group: g, At: s.Catalog})
 				s.indexBuilt(&IndexBuilt{Collection: c.ID, Index: x.ID, Group: g})
+				(&Converted{Collection: c.ID, Index: x.ID, Group: g, GlobalAt: x.GlobalAt}).apply(s)
 			}
 			s.descriptorHeard(&IndexHeard{Collection: c.ID, Group: g, At: s.Collections.byID.Get(c.ID).IndexesAt})
 			s.finishDrop(&FinishDrop{Collection: c.ID, Group: g})

@@ -50,7 +50,7 @@ func (l *Links) forbids(c *Command) bool {
 	followsUsers := l.Primary() != nil && l.Primary().Spec.Users
 	switch {
 	case c.CreateCollection != nil, c.SetOptions != nil, c.SetPolicy != nil, c.SetAudit != nil, c.SetView != nil,
-		c.CreateIndex != nil, c.DropIndex != nil, c.HideIndex != nil, c.ExpireIndex != nil:
+		c.CreateIndex != nil, c.DropIndex != nil, c.HideIndex != nil, c.ExpireIndex != nil, c.SetGlobal != nil:
 		return l.freezes(c.traits().name)
 	case c.SetAccess != nil:
 		isOwn := IsLinkUser(c.SetAccess.User.Name) || IsLinkUser(c.SetAccess.Role.Name) || c.SetAccess.Change == api.AccessRevokeCertificates

@@ -121,6 +121,7 @@ func (f *codec) sections(s *State, all []*Collection) {
 	f.protected(&s.Protected)
 	f.erasedAt(all)
 	f.ownIndexes(all)
+	f.globalIndexes(all)
 	f.history(&s.History)
 	f.journal(&s.Journal)
 	f.moves(s)

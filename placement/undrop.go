@@ -65,7 +65,9 @@ func (s *State) retain(c *Collection) *Result {
 	c.DroppedAt = s.Journal.Latest()
 	c.Indexes = slices.Clone(c.Indexes)
 	for i := range c.Indexes {
-		if x := &c.Indexes[i]; x.Spec.ByValue() && len(x.Building) > 0 {
+		if x := &c.Indexes[i]; x.Converting {
+			s.release(x)
+		} else if x.Spec.ByValue() && len(x.Building) > 0 {
 			x.Building, x.Unheard, x.Failed = nil, nil, "the collection was dropped during the build (create the index again)"
 		}
 	}

@@ -184,6 +184,16 @@ func (r *Router) LargestClock(ctx context.Context, v *placement.View, groups []p
 	return largest, nil
 }
 
+// NoteClosed records that no shard group assigns a timestamp at or below at to a later write.
+func (r *Router) NoteClosed(at hlc.Timestamp) {
+	for known := r.closed.Load(); known < uint64(at) && !r.closed.CompareAndSwap(known, uint64(at)); {
+		known = r.closed.Load()
+	}
+}
+
+// IsClosed reports whether this node knows that of a timestamp.
+func (r *Router) IsClosed(at hlc.Timestamp) bool { return uint64(at) <= r.closed.Load() }
+
 // clockResponse is a group's clock, in eight bytes.
 type clockResponse struct{ now hlc.Timestamp }
 

@@ -111,6 +111,7 @@ type Router struct {
 
 	handlers map[api.Kind]PeerHandler // written only while the node starts
 	clocks   *LeaderCall[*GroupOnly, clockResponse]
+	closed   atomic.Uint64 // see NoteClosed
 
 	mu      sync.RWMutex
 	leaders map[placement.GroupID]placement.NodeID // guarded by mu; for groups without a local replica

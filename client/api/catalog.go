@@ -74,6 +74,7 @@ const (
 	AlterReplaceView      AlterAction = 10 // creates a view or replaces its definition
 	AlterDropView         AlterAction = 11
 	AlterReplaceIndex     AlterAction = 27 // gives a search index a new definition, and does not wait for the build
+	AlterGlobalIndex      AlterAction = 32 // sets Index.Spec.Global, and does not wait for the build
 	AlterSetPolicy        AlterAction = 12 // sets or removes Policy
 )
 

@@ -3722,7 +3722,12 @@ func (m *HotDocument) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *IndexAdvice) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 6)
+	n := 6
+	switch {
+	case len(m.Changes) != 0:
+		n = 7
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Collection)
 	dst = m.Indexing.AppendTo(dst)
 	dst = appendArray(dst, len(m.Proposals))
@@ -3740,6 +3745,13 @@ func (m *IndexAdvice) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, len(m.Missing))
 	for i := range m.Missing {
 		dst = msgp.AppendString(dst, m.Missing[i])
+	}
+	if n == 6 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Changes))
+	for i := range m.Changes {
+		dst = m.Changes[i].AppendTo(dst)
 	}
 	return dst
 }
@@ -3775,6 +3787,12 @@ func (m *IndexAdvice) decode(r *reader) {
 	if list := openList(r, &m.Missing, nil, "missing", maxListed); m.Missing != nil {
 		for i := range m.Missing {
 			m.Missing[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Changes, nil, "changes", maxListed); m.Changes != nil {
+		for i := range m.Changes {
+			m.Changes[i].decode(r)
 		}
 		r.close(list)
 	}
@@ -3827,6 +3845,8 @@ func (m *IndexField) decode(r *reader) {
 func (m *IndexInfo) AppendTo(dst []byte) []byte {
 	n := 5
 	switch {
+	case m.GlobalAt != 0:
+		n = 8
 	case m.Unbuilt:
 		n = 7
 	case len(m.Definition) != 0:
@@ -3849,6 +3869,10 @@ func (m *IndexInfo) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendBool(dst, m.Unbuilt)
+	if n == 7 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.GlobalAt)
 	return dst
 }
 
@@ -3872,6 +3896,7 @@ func (m *IndexInfo) decode(r *reader) {
 	m.Failed = strings.Clone(r.string())
 	m.Definition = bytes.Clone(r.bytes())
 	m.Unbuilt = r.bool()
+	m.GlobalAt = r.uint64()
 	r.close(outer)
 }
 

@@ -130,6 +130,8 @@ type IndexInfo struct {
 	Definition []byte `wire:"optional"`
 	// Unbuilt: the catalog keeps only the Definition, as of a text or geospatial index. The ID is 0.
 	Unbuilt bool `wire:"optional"`
+	// GlobalAt is when the index last became global, which the IDs of its entries depend on.
+	GlobalAt uint64 `wire:"optional"`
 }
 
 // CreateIndexRequest gives a collection an index; it is done if there is the same one. The
@@ -161,6 +163,12 @@ const (
 	// ExpireIndex changes after how many seconds documents expire.
 	ExpireIndex IndexChange = 4
 )
+
+// StaysLocal is the error of an index that is local after it was to become global.
+func StaysLocal(collection, index string) *Error {
+	return Refuse(CodeBadIndex, "%s: the index %s stays local: the change was canceled, or a document has more than 1000 values in it "+
+		"(the log of a node names it)", collection, index)
+}
 
 // IndexesRequest lists a collection's indexes.
 type IndexesRequest struct {

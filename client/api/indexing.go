@@ -47,6 +47,8 @@ type IndexAdvice struct {
 	Removals   []IndexReport `json:"removals,omitempty"`  // unused and redundant indexes
 	Decisions  []IndexReport `json:"decisions,omitempty"` // of the mode auto, oldest first
 	Missing    []string      `json:"missing,omitempty"`   // nodes whose queries are not included
+	// Changes are the indexes that should become global or local, as their Action says.
+	Changes []IndexReport `json:"changes,omitempty" wire:"optional"`
 }
 
 // IndexReport is a recommendation or a decision about an index, with its evidence. Costs are CPU time by the
@@ -90,5 +92,5 @@ func (s *IndexSpec) AutomaticName() string {
 
 // IsAutomatic reports whether the advisor owns the index. It never owns one that enforces a rule.
 func (s *IndexSpec) IsAutomatic() bool {
-	return strings.HasPrefix(s.Name, "auto_") && !s.ByValue() && !s.Expires && s.Kind == "" && s.Name == s.AutomaticName()
+	return strings.HasPrefix(s.Name, "auto_") && !s.Unique && !s.Expires && s.Kind == "" && s.Name == s.AutomaticName()
 }

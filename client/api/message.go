@@ -306,7 +306,8 @@ type TxnRange struct {
 }
 
 // TxnSearch is a part of an index that a transaction has searched at At: the keys from From up to,
-// and without, To. It is checked in the shard group that owns Partition, for the whole group.
+// and without, To. It is checked in the shard group that owns Partition, for the whole group. With bit 30 in
+// Index, it is the entries by value of that partition instead, with the IDs From and To included.
 type TxnSearch struct {
 	Index     uint32
 	Traits    uint8 // of the documents that the index had there

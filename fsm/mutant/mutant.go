@@ -342,11 +342,16 @@ const (
 	DescriptorUnconfirmed Name = "descriptor-unconfirmed" // a change of the descriptor is acknowledged before the groups have it
 	PolicyUnfenced        Name = "policy-unfenced"        // groups take writes that have not seen a change of a policy
 
-	GlobalUntaken    Name = "global-untaken"      // writes make no entries in global indexes
-	GlobalLookedOnce Name = "global-looked-once"  // nobody asks whether the entries of a global index have changed
-	ReadSetLastOnly  Name = "read-set-last-only"  // an optimistic pipeline validates only its last find
-	JoinAtFirstClock Name = "join-at-first-clock" // a join reads at the timestamp of its first find
-	GlobalEndsEarly  Name = "global-ends-early"   // writes do not keep a dropped global index, which others may still read
+	GlobalUntaken          Name = "global-untaken"           // writes make no entries in global indexes
+	GlobalLookedOnce       Name = "global-looked-once"       // nobody asks whether the entries of a global index have changed
+	ReadSetLastOnly        Name = "read-set-last-only"       // an optimistic pipeline validates only its last find
+	JoinAtFirstClock       Name = "join-at-first-clock"      // a join reads at the timestamp of its first find
+	GlobalArraysSorted     Name = "global-arrays-sorted"     // a document with an array has entries in the order of its elements
+	GlobalGenerationsAlike Name = "global-generations-alike" // entries are read by a catalog from before the index became global again
+	TargetStopsEarly       Name = "target-stops-early"       // the first candidates are taken for the result
+	TargetBeforeBuild      Name = "target-before-build"      // entries by value are read at a timestamp before their build
+	TargetUnvalidated      Name = "target-unvalidated"       // a commit does not depend on the entries by value that it has read
+	GlobalEndsEarly        Name = "global-ends-early"        // writes do not keep a dropped global index, which others may still read
 )
 
 // What the planner makes of indexes.

@@ -4,27 +4,38 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
+	"strconv"
+	"strings"
 
-	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/placement"
 )
 
 // A global index has its entries where those of a unique one would be. Any number of documents may
 // have the same values, so each has an entry of its own:
 //
-//	hash of the first field's key | '/' | keys of the other fields, hexadecimal | '.' | hash of the document's ID
+//	generation | hash of the first field's key | '/' | keys of the other fields, hexadecimal | '.' | hash of the document's ID
 //
 // The part before the separator decides the partition. So the documents that have one value of the
 // first field have their entries in one partition, in order of the other fields. Long keys are cut.
+//
+// The generation is Index.GlobalAt in base 36, and ':'. An index that becomes global again so reuses no ID. A
+// document with an array in the other fields may sort elsewhere than its entries lie, so it has one entry for each
+// value, with '~' in place of the keys. An index from before cluster level 5 has neither a generation nor such entries.
 
 // Separator ends the part of an entry's ID that decides its partition. Entries of unique values
 // have none.
 const Separator = "/"
 
+// RestBytes is how many bytes of the other fields' keys an entry's ID has.
+const RestBytes = 64
+
 const (
-	maxRest   = 64 // bytes of the other fields' keys in an entry's ID
 	hashBytes = 16
+	ofArrays  = "~"
+	afterAll  = "\x7f"
 )
 
 func shortHash(of string) string {
@@ -32,16 +43,32 @@ func shortHash(of string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:hashBytes])
 }
 
-func globalEntry(e *index.Entry, id string) string {
-	return shortHash(string(e.First)) + Separator + hex.EncodeToString(e.Rest[:min(len(e.Rest), maxRest)]) + "." + shortHash(id)
+// Generation is how the IDs of an index's present entries begin.
+func Generation(x *placement.Index) string {
+	if x.GlobalAt == 0 {
+		return ""
+	}
+	return strconv.FormatUint(x.GlobalAt, 36) + ":"
 }
+
+func valuePrefix(x *placement.Index, first []byte) string {
+	return Generation(x) + shortHash(string(first)) + Separator
+}
+
+func restText(rest []byte) string { return hex.EncodeToString(rest[:min(len(rest), RestBytes)]) }
 
 // global appends what a document has in a global index. Keys that are cut may have one entry.
 func (s *Set) global(held []Held, constraint int, id string, body doc.Raw) []Held {
 	x := s.index(constraint)
 	entries, _ := x.Keys().Entries(id, body)
+	isApart := x.GlobalAt != 0 && x.Keys().HasArrayInRest(id, body) && !mutant.On(mutant.GlobalArraysSorted)
+	document := shortHash(id)
 	for i := range entries {
-		h := Held{constraint, IndexEntries(x.ID), globalEntry(&entries[i], id)}
+		rest := ofArrays
+		if !isApart {
+			rest = restText(entries[i].Rest)
+		}
+		h := Held{constraint, IndexEntries(x.ID), valuePrefix(x, entries[i].First) + rest + "." + document}
 		if last := len(held) - 1; last < 0 || held[last] != h {
 			held = append(held, h)
 		}
@@ -49,31 +76,34 @@ func (s *Set) global(held []Held, constraint int, id string, body doc.Raw) []Hel
 	return held
 }
 
-// Span are the entries that a global index has for one value of its first field: those whose IDs
-// begin with Prefix and lie between After and Until. No Until is no end.
+// RestOf returns the keys of the other fields in the ID of an entry. ok is false if its document has arrays there.
+func RestOf(entry string) (rest []byte, ok bool) {
+	_, text, _ := strings.Cut(entry, Separator)
+	text, _, _ = strings.Cut(text, ".")
+	rest, err := hex.DecodeString(text)
+	return rest, err == nil
+}
+
+// Span is some entries of one value of a global index's first field: those whose IDs begin with Prefix, and lie
+// between After and Until. Neither is an ID.
 type Span struct{ Prefix, After, Until string }
 
 // SpanOf is where the entries are that have a key of the first field, and keys of the others in a
-// range; a nil range is all. It may have others too.
-func SpanOf(first []byte, rest *index.Range) Span {
-	s := Span{Prefix: shortHash(string(first)) + Separator}
+// range. It may have others too. A nil range is all entries of the value, those of ArraysOf last.
+func SpanOf(x *placement.Index, first []byte, rest *index.Range) Span {
+	prefix := valuePrefix(x, first)
 	if rest == nil {
-		return s
+		return Span{prefix, prefix, prefix + afterAll}
 	}
-	s.After = s.Prefix + hex.EncodeToString(rest.From[:min(len(rest.From), maxRest)])
 	to := rest.To
-	if len(to) > maxRest {
-		to = index.After(to[:maxRest])
+	if len(to) > RestBytes {
+		to = index.After(to[:RestBytes])
 	}
-	s.Until = s.Prefix + hex.EncodeToString(to)
-	return s
+	return Span{prefix, prefix + restText(rest.From), prefix + restText(to)}
 }
 
-// Take is the operation by which a document takes a value: the entry of a unique value must not be
-// there.
-func (s *Set) Take(h *Held) api.WriteOp {
-	if x := s.index(h.Constraint); x != nil && x.Spec.Global {
-		return api.OpPut
-	}
-	return api.OpInsert
+// ArraysOf is where the entries of a value are whose documents have arrays in the other fields.
+func ArraysOf(x *placement.Index, first []byte) Span {
+	prefix := valuePrefix(x, first)
+	return Span{prefix, prefix + ofArrays, prefix + afterAll}
 }

@@ -44,16 +44,16 @@ func TestSpans(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			values, ok := plan.ByValue(f, x.Keys(), 10)
-			if !ok {
+			lookup := plan.ByValue(f, x.Keys(), 10)
+			if lookup == nil {
 				t.Fatalf("%v does not serve %v", fields, filter)
 			}
 			for i, d := range docs {
 				in := false
 				for _, h := range set.Values("d", d) {
-					for _, v := range values {
-						s := SpanOf(v.First, v.Rest)
-						in = in || strings.HasPrefix(h.Entry, s.Prefix) && h.Entry > s.After && (s.Until == "" || h.Entry < s.Until)
+					for _, v := range lookup.Values {
+						s := SpanOf(x, v.First, v.Rest)
+						in = in || strings.HasPrefix(h.Entry, s.Prefix) && h.Entry > s.After && h.Entry < s.Until
 					}
 				}
 				matches, err := f.Match(d, doc.Meta{ID: "d"})
@@ -73,8 +73,8 @@ func TestSpans(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if values, ok := plan.ByValue(f, x.Keys(), 10); ok {
-				t.Errorf("%v is looked up under %v", filter, values)
+			if lookup := plan.ByValue(f, x.Keys(), 10); lookup != nil {
+				t.Errorf("%v is looked up under %v", filter, lookup.Values)
 			}
 		}
 	}
@@ -109,5 +109,25 @@ func TestGlobalEntries(t *testing.T) {
 	}
 	if no := set.Check("x", raw(t, doc.D{"a": many[1:]})); no != "" {
 		t.Error(no)
+	}
+}
+
+// TestEntryIDs: the IDs of entries are stored, and never change.
+func TestEntryIDs(t *testing.T) {
+	const value, document = "Kq6n4xeoDECSASAGg7aTFA/", ".GKw-c0PwFokMUQ6T-TUmEQ"
+	set, x := globalSet("a", "b")
+	for _, tc := range []struct {
+		globalAt uint64
+		b        any
+		want     string
+	}{
+		{0, 2, value + "20c0" + document}, {0, []any{2}, value + "20c0" + document},
+		{1295, 2, "zz:" + value + "20c0" + document}, {1295, []any{2, 3}, "zz:" + value + "~" + document},
+	} {
+		x.GlobalAt = tc.globalAt
+		set.indexes[0] = x
+		if held := set.Values("d", raw(t, doc.D{"a": 1, "b": tc.b})); len(held) != 1 || held[0].Entry != tc.want {
+			t.Errorf("%+v has the entries %+v", tc, held)
+		}
 	}
 }

@@ -164,10 +164,34 @@ func (h *Held) Give(holder string) doc.Raw {
 // gives values up.
 func (s *Set) Takes(h *Held) bool {
 	x := s.index(h.Constraint)
-	if x != nil && x.Spec.Global && mutant.On(mutant.GlobalUntaken) {
+	if x != nil && !x.Spec.Unique && mutant.On(mutant.GlobalUntaken) {
 		return false
 	}
-	return x == nil || x.Dropped || len(x.Unheard) == 0
+	return x == nil || x.Dropped || x.Releasing || len(x.Unheard) == 0
+}
+
+// Take is the operation by which a document takes a value: the entry of a unique value must not be
+// there.
+func (s *Set) Take(h *Held) api.WriteOp {
+	if x := s.index(h.Constraint); x != nil && (!x.Spec.Unique || x.Dropped) {
+		return api.OpPut
+	}
+	return api.OpInsert
+}
+
+// TakenBody is the body of that operation. Several documents may have a value of a dropped unique index, so its
+// entry names none, and a query that still finds it has to read all groups.
+func (s *Set) TakenBody(h *Held, holder string) doc.Raw {
+	if x := s.index(h.Constraint); x != nil && x.Spec.Unique && x.Dropped {
+		return doc.EmptyMap()
+	}
+	return Body(holder)
+}
+
+// EntryOf is the ID of the entry that a unique index has for an uncut key.
+func EntryOf(key []byte) string {
+	sum := sha256.Sum256(key)
+	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
 // Values are what a document holds, in order of the constraints. A nil body is
@@ -184,14 +208,13 @@ func (s *Set) Values(id string, body doc.Raw) []Held {
 	}
 	var keys index.Keys
 	for i, x := range s.indexes {
-		if x.Spec.Global {
+		if !x.Spec.Unique {
 			held = s.global(held, len(s.fields)+i, id, body)
 			continue
 		}
 		x.Keys().Values(&keys, id, body)
 		for _, key := range keys.List() {
-			sum := sha256.Sum256(key)
-			held = append(held, Held{len(s.fields) + i, IndexEntries(x.ID), base64.RawURLEncoding.EncodeToString(sum[:])})
+			held = append(held, Held{len(s.fields) + i, IndexEntries(x.ID), EntryOf(key)})
 		}
 	}
 	return held
@@ -201,7 +224,7 @@ func (s *Set) Values(id string, body doc.Raw) []Held {
 func (s *Set) Check(id string, body doc.Raw) string {
 	var keys index.Keys
 	for _, x := range s.indexes {
-		if x.Spec.Global {
+		if !x.Spec.Unique {
 			if _, ok := x.Keys().Entries(id, body); !ok {
 				return fmt.Sprintf("the document has more than %d values in the global index %s", index.MaxKeys, x.Spec.Name)
 			}

@@ -40,6 +40,7 @@ func Index(definition doc.Raw) api.IndexInfo {
 		fields = s.Fields
 	}
 	s.Fields, s.Sparse, s.Unique = fields, isSet(definition, "sparse"), isSet(definition, "unique")
+	s.Global = isSet(definition, "global")
 	s.Collation, s.Projection = field(definition, "collation"), field(definition, "wildcardProjection")
 	if isGeo {
 		s.Kind, s.Options = geo, options
@@ -96,12 +97,12 @@ func Defined(x *api.IndexInfo) bool {
 		return x.Unbuilt
 	}
 	s, want := &x.Spec, Index(x.Definition).Spec
-	return slices.Equal(s.Fields, want.Fields) && s.Kind == want.Kind && s.Unique == want.Unique && s.Sparse == want.Sparse && !s.Global && len(s.Include) == 0 &&
+	return slices.Equal(s.Fields, want.Fields) && s.Kind == want.Kind && s.Unique == want.Unique && s.Sparse == want.Sparse && len(s.Include) == 0 &&
 		(s.Partial == nil) == (want.Partial == nil) && (s.Collation == nil) == (want.Collation == nil)
 }
 
-// Definition returns MongoDB's definition of any index, with its current TTL and visibility. It lacks the
-// options that MongoDB does not have.
+// Definition returns MongoDB's definition of any index, with its current TTL and visibility. Of the options
+// that MongoDB does not have, it has only global.
 func Definition(x *api.IndexInfo) doc.Raw {
 	definition, s := doc.Raw(x.Definition), &x.Spec
 	if !Defined(x) {
@@ -109,9 +110,10 @@ func Definition(x *api.IndexInfo) doc.Raw {
 	}
 	was := Index(definition).Spec
 	if s.Hidden != was.Hidden {
-		if definition = WithOption(definition, "hidden", nil); s.Hidden {
-			definition = WithOption(definition, "hidden", doc.AppendBool(nil, true))
-		}
+		definition = withFlag(definition, "hidden", s.Hidden)
+	}
+	if s.Global != was.Global {
+		definition = withFlag(definition, "global", s.Global)
 	}
 	if s.Expires && (!was.Expires || s.ExpireAfter != was.ExpireAfter) {
 		definition = WithOption(definition, "expireAfterSeconds", doc.AppendInt(nil, int64(s.ExpireAfter)))
@@ -121,7 +123,15 @@ func Definition(x *api.IndexInfo) doc.Raw {
 	return definition
 }
 
-// derive is the inverse of Index, without TTL and visibility.
+// withFlag sets an option that a definition lists only if it is true.
+func withFlag(definition doc.Raw, name string, isSet bool) doc.Raw {
+	if isSet {
+		return WithOption(definition, name, doc.AppendBool(nil, true))
+	}
+	return WithOption(definition, name, nil)
+}
+
+// derive is the inverse of Index, without the options that can be changed.
 func derive(s *api.IndexSpec) doc.Raw {
 	key := doc.AppendMapHead(nil, len(s.Fields))
 	geo := index.GeoOf(s)

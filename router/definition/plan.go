@@ -132,12 +132,16 @@ func indexChanges(have *api.IndexInfo, want api.IndexInfo) []api.AlterRequest {
 	}
 	adjusted := have.Spec
 	adjusted.Hidden, adjusted.ExpireAfter = want.Spec.Hidden, want.Spec.ExpireAfter
+	adjusted.Global = want.Spec.Global
 	if !Equal(&adjusted, &want.Spec) {
 		return []api.AlterRequest{{Action: api.AlterDropIndex, Index: want}, create}
 	}
 	all := []api.AlterRequest{{Action: api.AlterHideIndex, Index: want}}
 	if want.Spec.Expires {
 		all = append(all, api.AlterRequest{Action: api.AlterExpireIndex, Index: want})
+	}
+	if want.Spec.Global != have.Spec.Global {
+		all = append(all, api.AlterRequest{Action: api.AlterGlobalIndex, Index: want})
 	}
 	return all
 }

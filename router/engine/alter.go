@@ -161,6 +161,8 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 		c.HideIndex = &placement.HideIndex{Request: id, Collection: name, Name: spec.Name, Hidden: spec.Hidden}
 	case api.AlterExpireIndex:
 		c.ExpireIndex = &placement.ExpireIndex{Request: id, Collection: name, Name: spec.Name, After: spec.ExpireAfter}
+	case api.AlterGlobalIndex:
+		c.SetGlobal = &placement.SetGlobal{Request: id, Collection: name, Name: spec.Name, Global: spec.Global, Time: now}
 	case api.AlterCreateView, api.AlterReplaceView:
 		c.SetView = &placement.SetView{Request: id, View: req.View, Replace: req.Action == api.AlterReplaceView}
 		if e := CheckView(name, &c.SetView.View); e != nil {
@@ -283,6 +285,9 @@ func CheckIndex(x api.IndexInfo, level placement.Level) (api.IndexInfo, error) {
 	old := x
 	if old.Spec.Version = index.Version1; x.Spec.Version == 0 && level < placement.Level4 && placement.CheckIndex(&old.Spec) == nil {
 		return old, nil
+	}
+	if level >= placement.Level5 {
+		x.Spec.Version = cmp.Or(x.Spec.Version, index.Latest(&x.Spec))
 	}
 	x.Spec.Version = cmp.Or(x.Spec.Version, index.Version)
 	return x, placement.CheckIndex(&x.Spec)

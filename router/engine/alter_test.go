@@ -33,7 +33,7 @@ func testDropReachesLaggingNode(t *testing.T) {
 		t.Fatalf("the drop is acknowledged before any group has it: %v", err)
 	}
 	c.Timeout = 5 * time.Second
-	Until(t, "the drop is committed", func() bool { x, _ := c.Places.View().Collection("items"); return len(x.Indexes) == 0 })
+	Until(t, "the drop is committed", func() bool { x, _ := c.Places.View().Collection("items"); return x.Indexes[0].Dropped })
 	c.ReconcileIndexes(t)
 	if err := c.Serve("n1", api.KindAlter, &drop, new(api.Descriptor)); err != nil {
 		t.Fatal(err)

@@ -235,7 +235,8 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 func (c *Cursor) count(ctx context.Context, uses *[]api.IndexUse) (doc.Raw, error) {
 	req := c.query.FindRequest
 	req.Skip, req.Limit = 0, 0
-	if doc.Raw(req.Filter).Len() == 0 && len(req.Rank) == 0 && req.Prefix == "" && req.AtTime == 0 && !req.Explain && !c.snapshot.InTransaction {
+	isWhole := doc.Raw(req.Filter).Len() == 0 && len(req.Rank) == 0 && req.Prefix == ""
+	if isWhole && req.AtTime == 0 && !req.Explain && !c.snapshot.InTransaction && req.Level != api.LevelStale {
 		size, err := c.session.Size(ctx, req.Collection)
 		return c.counted(size.Count), err
 	}

@@ -79,6 +79,12 @@ func (r *Engine) checkReadOnly(v *placement.View, req *api.AlterRequest) *api.Er
 		return r.CheckReadOnlyIndex(v, c, spec)
 	case api.AlterExpireIndex:
 		return r.CheckReadOnlyIndex(v, c, &api.IndexSpec{Expires: true})
+	case api.AlterGlobalIndex:
+		if x, ok := c.Index(spec.Name); ok && spec.Global {
+			global := x.Spec
+			global.Global = true
+			return r.CheckReadOnlyIndex(v, c, &global)
+		}
 	case api.AlterDropIndex, api.AlterHideIndex:
 		if c.Policy(api.PolicyStreams) != nil && spec.Name == positionIndex && (spec.Hidden || req.Action == api.AlterDropIndex) {
 			return api.Refuse(api.CodeBadIndex, "%s: a stream collection needs the index %s to read events in commit order", c.Name, positionIndex)

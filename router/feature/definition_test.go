@@ -34,8 +34,9 @@ var descriptorFields = map[string]int{
 	"Collection.Options.RetentionSeconds": copied, "Collection.Options.RetentionVersions": copied,
 	"Collection.Options.CappedBytes": copied, "Collection.Options.CappedDocuments": copied,
 
-	"Indexes.ID": identity, "Indexes.CreatedAt": identity, "Indexes.Building": identity, "Indexes.Failed": condition,
-	"Indexes.Spec": copied, "Indexes.Definition": copied, "Indexes.Unbuilt": copied,
+	"Indexes.ID": identity, "Indexes.CreatedAt": identity, "Indexes.Building": identity, "Indexes.GlobalAt": identity,
+	"Indexes.Failed": condition,
+	"Indexes.Spec":   copied, "Indexes.Definition": copied, "Indexes.Unbuilt": copied,
 
 	"Policies.Kind": copied, "Policies.Body": copied, "Policies.Version": identity, "Policies.Time": identity,
 

@@ -4,12 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 )
@@ -131,6 +133,22 @@ Examples:
   idb index expire sessions seen_1 2h`,
 				Flags:  clientFlags(),
 				Action: a.indexExpire,
+			},
+			{
+				Name: "global", ArgsUsage: "COLLECTION INDEX",
+				Usage: "make an index global, or local again",
+				Description: `Makes an index global: a query for one value of its first field then reads one
+shard group's entries, and only the groups that hold the documents. Writes that
+change an indexed value cost more. Queries use the index throughout the change.
+
+Examples:
+  idb index global cities country_1 --wait 5m
+  idb index global cities country_1 --off`,
+				Flags: clientFlags(
+					&cli.BoolFlag{Name: "off", Usage: "make the index local"},
+					&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the build; exit with 7 on timeout", DefaultText: "no wait"},
+				),
+				Action: a.indexGlobal,
 			},
 			{
 				Name: "drop", ArgsUsage: "COLLECTION INDEX",
@@ -347,6 +365,41 @@ func (a *app) indexHide(ctx context.Context, c *cli.Context, db *client.DB) erro
 		a.say("index %s is visible to queries", name)
 	}
 	return nil
+}
+
+func (a *app) indexGlobal(c *cli.Context) error {
+	name, act := c.Args().Get(1), a.withDB
+	if c.IsSet("wait") {
+		act = a.withStream
+	}
+	return act(c, func(ctx context.Context, db *client.DB) error {
+		coll := db.Collection(c.Args().First())
+		if c.IsSet("wait") {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, c.Duration("wait"))
+			defer cancel()
+		}
+		err := coll.SetIndexGlobal(ctx, name, !c.Bool("off"))
+		switch {
+		case err != nil || c.Bool("off"):
+			return a.sayDone(err, "index %s is local", name)
+		case !c.IsSet("wait"):
+			return a.sayDone(nil, "index %s is becoming global (see idb index status %s)", name, c.Args().First())
+		}
+		return a.sayDone(awaitGlobal(ctx, coll, name), "index %s is global", name)
+	})
+}
+
+// awaitGlobal waits for the global entries of an index.
+func awaitGlobal(ctx context.Context, coll *client.Collection, name string) error {
+	if err := coll.AwaitIndex(ctx, name); err != nil {
+		return err
+	}
+	all, err := coll.Indexes(ctx)
+	if err == nil && !slices.ContainsFunc(all, func(x client.IndexInfo) bool { return x.Name == name && x.Global }) {
+		return api.StaysLocal(coll.Name(), name)
+	}
+	return err
 }
 
 func (a *app) indexExpire(c *cli.Context) error {

@@ -96,12 +96,15 @@ func (a *app) indexAdvise(ctx context.Context, c *cli.Context, db *client.DB) er
 
 func writeAdvice(b *strings.Builder, advice *client.IndexAdvice) {
 	fmt.Fprintf(b, "%s (mode %s): %s, %s\n", advice.Collection, advice.Indexing.Mode,
-		display.Plural(len(advice.Proposals), "proposal"), display.Plural(len(advice.Removals), "removal"))
+		display.Plural(len(advice.Proposals)+len(advice.Changes), "proposal"), display.Plural(len(advice.Removals), "removal"))
 	if len(advice.Missing) > 0 {
 		fmt.Fprintf(b, "  incomplete: no response from %s\n", strings.Join(advice.Missing, ", "))
 	}
-	for _, r := range slices.Concat(advice.Proposals, advice.Removals) {
+	for _, r := range slices.Concat(advice.Proposals, advice.Changes, advice.Removals) {
 		words := []string{"idb", "index", r.Action, advice.Collection, r.Name}
+		if r.Action == "local" {
+			words = []string{"idb", "index", "global", advice.Collection, r.Name, "--off"}
+		}
 		if r.Action == "create" {
 			words = words[:4]
 			for _, flag := range [][2]string{{"--include", strings.Join(r.Include, ",")}, {"--where", r.Where}, {"--collation", r.Collation}} {

@@ -93,11 +93,11 @@ func reduceIndexes(ctx context.Context, coll *client.Collection, defined []doc.R
 	have, err := listIndexes(ctx, coll)
 	for i := 0; i < len(have) && err == nil; i++ {
 		x := &have[i]
-		old := catalog.Definition(x)
+		old := catalog.WithOption(catalog.Definition(x), "global", nil) // which needs no new index
 		var wanted doc.Raw
 		if at := slices.IndexFunc(defined, func(d doc.Raw) bool { return indexName(d) == indexName(old) }); at >= 0 {
 			if planned, _, _ := mongodb.PlanIndex(nil, defined[at], true); planned != nil { // addIndexes reports an invalid one
-				wanted = planned.Definition
+				wanted = catalog.WithOption(planned.Definition, "global", nil)
 			}
 		}
 		switch ttl := client.IndexOf(catalog.Index(wanted)); {

@@ -127,7 +127,7 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 		}
 	}
 	// An earlier attempt of a transaction that is older than an index may have committed without entries.
-	older := slices.ContainsFunc(coll.Indexes, func(x placement.Index) bool { return x.Holds() && t.ID.Time < x.CreatedAt })
+	older := slices.ContainsFunc(coll.Indexes, func(x placement.Index) bool { return x.Holds() && t.ID.Time < max(x.CreatedAt, x.GlobalAt) })
 	exists := existingIn(c)
 	for _, d := range docs {
 		d.exists = exists

@@ -123,9 +123,7 @@ func dependence(v *placement.View, coll *placement.Collection, page *api.FindPag
 		}
 	}
 	for _, s := range page.Searches {
-		all = append(all, search{placement.PartitionID(s.Partition), txn.Range{
-			Collection: coll.ID, Index: placement.IndexID(s.Index), Traits: s.Traits, From: string(s.From), To: string(s.To), At: at,
-		}})
+		all = append(all, search{placement.PartitionID(s.Partition), searchRange(coll, &s)})
 	}
 	for _, id := range page.IDs {
 		if !omit(id) {

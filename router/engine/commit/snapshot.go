@@ -242,7 +242,15 @@ func (r *Committer) trySnapshot(ctx context.Context, run *snapshotRun) *api.Erro
 	}
 	run.At, run.Kept, run.Exact = at, kept, c.Late() == 0
 	r.Opts.Clock.Observe(at)
+	if !slices.ContainsFunc(run.view.Owners, func(g placement.GroupID) bool { return !isAmong(run.groups, g) }) {
+		r.NoteClosed(at)
+	}
 	return nil
+}
+
+func isAmong(sorted []placement.GroupID, g placement.GroupID) bool {
+	_, found := slices.BinarySearch(sorted, g)
+	return found
 }
 
 // snapshotBatches groups messages into requests, each for one node.

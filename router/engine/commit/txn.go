@@ -439,10 +439,13 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			if int(x.Partition) >= len(v.Owners) || x.Index == 0 || len(x.From) > txn.MaxIndexKey || len(x.To) > txn.MaxIndexKey {
 				return api.Refuse(api.CodeBadRequest, "%s: the search of index %d in partition %d cannot be", c.Name, x.Index, x.Partition)
 			}
-			part := t.Part(placement.PartitionID(x.Partition))
-			part.Ranges = append(part.Ranges, txn.Range{
-				Collection: coll.ID, Index: placement.IndexID(x.Index), Traits: x.Traits, From: string(x.From), To: string(x.To), At: hlc.Timestamp(x.At),
-			})
+			part, searched := t.Part(placement.PartitionID(x.Partition)), searchRange(coll, x)
+			if unique.IsEntries(searched.Collection) && !hasEntries(v, coll, &searched) {
+				t.rejection = api.Refuse(api.CodeTxnConflict, "%s: was searched by an index that has changed since (run the transaction again)", c.Name)
+				continue
+			}
+			t.names[searched.Collection] = coll.Name
+			part.Ranges = append(part.Ranges, searched)
 		}
 		at := map[string]int{} // index of each document's write in its part
 		earlier := len(inserts)

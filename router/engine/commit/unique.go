@@ -4,16 +4,20 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/fsm/update"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // uniqueEntry describes a transaction's change to a unique index entry.
@@ -38,15 +42,17 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 		for _, h := range d.takes {
 			t.names[h.In] = d.coll.Name
 			name := entryName(&h)
-			if other := t.entries[name]; other.text != "" && d.changed {
+			take := TakeOp(d.set, &h, d.id())
+			other := t.entries[name]
+			if isTaken := other.text != "" && take.Op == api.OpInsert; isTaken && d.changed {
 				t.rejection = t.asRejection(d.duplicateNull())
 				return
-			} else if other.text != "" {
+			} else if isTaken {
 				t.rejection = api.Refuse(api.CodeDuplicateValue, "%s: %s is given to %s by the same transaction", d.subject(), d.set.Text(h.Constraint, d.values), router.ShowID(other.id))
 				return
 			}
 			t.entries[name] = uniqueEntry{d.id(), d.set.Text(h.Constraint, d.values), d.set.Index(h.Constraint)}
-			t.AddEntry(d.view, d.coll, h, txn.Op{Op: d.set.Take(&h), Body: unique.Body(d.id())})
+			t.AddEntry(d.view, d.coll, h, take)
 		}
 	}
 	for _, part := range t.Parts {
@@ -59,6 +65,30 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 	if most, _ := t.r.limits(); len(t.entries)+t.items > most {
 		t.rejection = api.Refuse(api.CodeTooManyItems, "the transaction reads and writes %d documents, ranges and unique values, at most %d are allowed (split it)", len(t.entries)+t.items, most)
 	}
+}
+
+// TakeOp returns the operation by which a document takes a value.
+func TakeOp(set *unique.Set, h *unique.Held, id string) txn.Op {
+	return txn.Op{Op: set.Take(h), Body: set.TakenBody(h, id)}
+}
+
+// searchRange returns the range of a search: a part of a local index, or of the entries by value.
+func searchRange(coll *placement.Collection, s *api.TxnSearch) txn.Range {
+	r := txn.Range{Collection: placement.CollectionID(s.Index), From: string(s.From), To: string(s.To), At: hlc.Timestamp(s.At)}
+	if !unique.IsEntries(r.Collection) {
+		r.Collection, r.Index, r.Traits = coll.ID, placement.IndexID(s.Index), s.Traits
+	}
+	return r
+}
+
+// hasEntries reports whether a range is of the present entries of one of a collection's indexes.
+func hasEntries(v *placement.View, coll *placement.Collection, r *txn.Range) bool {
+	isValid := v.Level >= placement.Level5 && max(len(r.From), len(r.To)) <= v.Level.MaxIDBytes()
+	return isValid && slices.ContainsFunc(coll.Indexes, func(x placement.Index) bool {
+		generation := unique.Generation(&x)
+		isPresent := strings.HasPrefix(r.From, generation) && strings.HasPrefix(r.To, generation) || mutant.On(mutant.GlobalGenerationsAlike)
+		return unique.IndexEntries(x.ID) == r.Collection && x.Locates() && isPresent
+	})
 }
 
 func entryName(h *unique.Held) string { return fmt.Sprint(uint32(h.In), "/", h.Entry) }
@@ -85,8 +115,11 @@ func (t *Transaction) unlessCommitted(ctx context.Context, rejection *api.Error)
 
 // entryConflict returns the error for a conflict on an index entry.
 func (t *Transaction) entryConflict(c *txn.Conflict) *api.Error {
-	e := t.entries[entryName(&unique.Held{In: c.Collection, Entry: c.ID})]
+	e, isWritten := t.entries[entryName(&unique.Held{In: c.Collection, Entry: c.ID})]
 	s := router.Subject{Collection: t.names[c.Collection], ID: e.id}
+	if c.Code == api.CodeTxnConflict && (!isWritten || c.Rival == txn.ID{}) {
+		return api.Refuse(c.Code, "%s: an index has changed where it was searched (run the transaction again)", cmp.Or(s.Collection, "a collection"))
+	}
 	value := e.text
 	value = cmp.Or(value, "an indexed value")
 	switch c.Code {

@@ -49,6 +49,11 @@ func chooseConsistency(q *api.FindRequest) consistency {
 
 // Find serves KindFind. It sends all pages but the last, which it returns.
 func (r *Executor) Find(ctx context.Context, caller *auth.Principal, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
+	if isStaleSize(req) {
+		if page := r.staleSize(ctx, caller, req); page != nil {
+			return page, nil
+		}
+	}
 	start, lookups := time.Now(), &lookupReads{r: r, at: req.AtTime}
 	if len(req.Cursor) > 0 {
 		lookups.at = 0

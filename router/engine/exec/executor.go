@@ -33,7 +33,9 @@ type Executor struct {
 
 	regional regional
 	queries  queryLog
-	parts    atomic.Pointer[mapParts] // nil: no read has needed them
+	parts    atomic.Pointer[mapParts]        // nil: no read has needed them
+	entries  atomic.Pointer[completeEntries] // nil: no find has needed them
+	sizes    countCache
 }
 
 // Plugins has the functions of the installed plugins.

@@ -47,7 +47,8 @@ type progress struct {
 	past scan.Position // the last document that was skipped or returned
 	more bool          // documents may follow it
 
-	fetching bool // the pass looks up documents that an earlier one has found
+	target   *target // nil: it reads all groups that may have documents
+	fetching bool    // the pass looks up documents that an earlier one has found
 
 	cost    api.Cost
 	spent   uint64 // microseconds at the shards, by the planner's model
@@ -214,12 +215,11 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 	if err := f.placeOwn(ctx); err != nil {
 		return nil, err
 	}
-	q, root := f.want, f.newPlan()
-	defer root.Close()
-	var batch Batch
-	if err := root.Next(ctx, &batch); err != nil {
+	batch, err := f.firstBatch(ctx)
+	if err != nil {
 		return nil, err
 	}
+	q := f.want
 	page := &api.FindPage{Time: uint64(f.from.time), Shown: f.query.Fields != nil, Uses: f.uses, Cost: f.cost}
 	switch q.Want {
 	case api.WantCount:
@@ -240,12 +240,38 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 	if f.named != nil && len(f.named) <= maxDependencies {
 		page.Named, page.IDs = true, f.named
 	}
-	err := f.finish(ctx, page)
+	err = f.finish(ctx, page)
 	if err == nil && q.Upsert && f.query.Update != nil && len(q.Cursor) == 0 && len(page.Docs) == 0 && f.past.ID == q.After {
 		err = f.upsert(ctx, page)
 	}
 	page.Cost.Groups, page.Cost.ReadVersion, page.Cost.WaitMicros = uint32(len(f.groups)), page.Time, router.Micros(f.start)
+	if f.target != nil {
+		f.target.describe(page)
+	}
 	return page, err
+}
+
+// firstBatch runs the plan in the groups that a unique or global index names, or else in all that may have documents.
+func (f *findExecution) firstBatch(ctx context.Context) (Batch, error) {
+	if t := f.chooseTarget(ctx); t != nil {
+		batch, err := t.run(ctx)
+		if !errors.Is(err, errUntargeted) {
+			f.target = t
+			return batch, err
+		}
+	}
+	batch, err := f.runPlan(ctx)
+	if err == nil && f.optimistic == nil && f.level != api.LevelStale && len(f.groups) == len(f.r.allParts(f.view)) {
+		f.r.NoteClosed(f.from.time)
+	}
+	return batch, err
+}
+
+func (f *findExecution) runPlan(ctx context.Context) (batch Batch, err error) {
+	root := f.newPlan()
+	defer root.Close()
+	err = root.Next(ctx, &batch)
+	return batch, err
 }
 
 // finish gives the page a cursor if documents follow, and ends the history leases otherwise.

@@ -30,6 +30,7 @@ type shardCursor struct {
 	past      scan.Position
 	unordered bool // a scan in sort order was abandoned
 	done      bool
+	span      *entrySpan // of a global index; nil: it reads documents, or entries by their IDs
 
 	// Of the last round. result is nil if another cursor's result includes this group.
 	result *scan.Result
@@ -160,6 +161,9 @@ func (f *findExecution) request(template *scan.Request, c *shardCursor) scan.Req
 	q.Except = c.except[first:]
 	if c.past.ID != "" {
 		q.Past = c.past
+	}
+	if c.span != nil {
+		c.span.restrict(&q)
 	}
 	return q
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -87,7 +88,6 @@ func (f *findExecution) readValidated(ctx context.Context, o *optimisticRead) (*
 	f.optimistic, f.progress = o, progress{past: scan.Position{ID: f.want.After}}
 	ids, groups := f.ids, f.groups
 	defer func() { f.ids, f.groups = ids, groups }()
-	global := f.lookUpGlobal(ctx)
 	page, err := f.execute(ctx)
 	if err != nil {
 		return nil, err
@@ -96,9 +96,6 @@ func (f *findExecution) readValidated(ctx context.Context, o *optimisticRead) (*
 		o.set.add(f)
 	} else if !f.validate(ctx) {
 		return nil, errConflict
-	}
-	if global != nil {
-		global.describe(f, page)
 	}
 	return page, nil
 }
@@ -120,6 +117,9 @@ func (f *findExecution) readForCommit(ctx context.Context) (*api.FindPage, error
 	}
 	page.Narrow, page.Named, page.IDs = true, true, nil
 	for _, read := range f.optimistic.reads {
+		if unique.IsEntries(read.seen.Collection) {
+			continue
+		}
 		ids, searches, ok := read.seen.Dependence()
 		if !ok {
 			return nil, errTooLarge
@@ -130,6 +130,9 @@ func (f *findExecution) readForCommit(ctx context.Context) (*api.FindPage, error
 				Index: uint32(s.Index), Traits: s.Traits, Partition: uint32(read.partitions[0]), From: []byte(s.From), To: []byte(s.To), At: page.Time,
 			})
 		}
+	}
+	if f.target != nil && !mutant.On(mutant.TargetUnvalidated) {
+		page.Searches = append(page.Searches, f.target.searches(page.Time)...)
 	}
 	if len(f.own) > 0 && mutant.On(mutant.OwnReadUnbound) {
 		page.Searches = nil
@@ -175,7 +178,7 @@ func (f *findExecution) readOptimistic(ctx context.Context, q *scan.Request, ope
 // readLocal reads replicas on this node: jointly if the plan allows it, and otherwise one by one.
 func (f *findExecution) readLocal(ctx context.Context, template *scan.Request, cursors []*shardCursor, replicas []router.Group) error {
 	separate := template.Rank != nil && template.Rank.Kind().Separate
-	if len(cursors) > 1 && !separate && !mutant.On(mutant.LookFailedOnly) {
+	if len(cursors) > 1 && !separate && cursors[0].span == nil && !mutant.On(mutant.LookFailedOnly) {
 		if err := f.readJointly(ctx, template, cursors, replicas); !errors.Is(err, fsm.ErrJointScan) {
 			return err
 		}
@@ -195,6 +198,21 @@ func (f *findExecution) readLocal(ctx context.Context, template *scan.Request, c
 
 func (o *optimisticRead) add(c *shardCursor, res *scan.Result, seen *fsm.Seen) {
 	c.result, o.reads = res, append(o.reads, groupRead{part: c.part, seen: seen, result: res})
+}
+
+// len returns the size of the read set. o may be nil.
+func (o *optimisticRead) len() int {
+	if o == nil {
+		return 0
+	}
+	return len(o.reads)
+}
+
+// truncate forgets all but the first n reads. o may be nil.
+func (o *optimisticRead) truncate(n int) {
+	if o != nil {
+		o.reads = o.reads[:n]
+	}
 }
 
 // readJointly plans once for several replicas and merges their index entries, so that a sorted query

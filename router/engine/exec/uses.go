@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/shapes"
@@ -37,8 +36,7 @@ func (r *Executor) countUsesLocked(f *findExecution) {
 	switch {
 	case f.byIndex:
 		for i := range f.coll.Indexes {
-			if x := &f.coll.Indexes[i]; strings.HasPrefix(f.plan, x.Spec.Name+": ") || // a global index is only in plan
-				slices.ContainsFunc(f.plans, func(names string) bool { return shapes.Names(names, x.Spec.Name) }) {
+			if x := &f.coll.Indexes[i]; slices.ContainsFunc(f.plans, func(names string) bool { return shapes.Names(names, x.Spec.Name) }) {
 				uses.Indexes[uint32(x.ID)]++
 			}
 		}

@@ -66,6 +66,9 @@ func (r *Reader) Step(ctx context.Context, names Names, after hlc.Timestamp) (St
 			step.Events = append(step.Events, event)
 		}
 	}
+	if len(step.Events) > 0 { // so the groups were read
+		r.NoteClosed(step.Until)
+	}
 	return step, nil
 }
 

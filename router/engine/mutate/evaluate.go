@@ -203,7 +203,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	}
 	for _, h := range takes {
 		if !mutant.On(mutant.UniqueUntaken) {
-			t.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: w.set.Take(&h), Body: unique.Body(w.key.ID)})
+			t.AddEntry(w.b.view, w.b.coll, h, commit.TakeOp(w.set, &h, w.key.ID))
 		}
 	}
 	if w.b.concernsReferences(w.item) || len(w.hooks) > 0 {

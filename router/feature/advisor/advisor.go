@@ -107,7 +107,7 @@ func (a *Advisor) Advise(ctx context.Context, v *placement.View, c *placement.Co
 	w := a.workload(ctx, v, c)
 	advice.Missing = w.missing
 	needs, removals := w.needs(r), w.removals()
-	if len(needs)+len(removals) == 0 {
+	if len(needs)+len(removals)+len(w.scopeCandidates()) == 0 {
 		return advice, nil
 	}
 	p, err := a.profile(ctx, v, c)
@@ -120,6 +120,9 @@ func (a *Advisor) Advise(ctx context.Context, v *placement.View, c *placement.Co
 			reason = "at the current rate of writes it costs more than it gains"
 		}
 		advice.Proposals = append(advice.Proposals, x.report("create", reason))
+	}
+	for _, change := range w.scopeChanges(p) {
+		advice.Changes = append(advice.Changes, change.describe())
 	}
 	for _, x := range removals {
 		e := evidence{spec: x.spec, cost: p.costOf(&x.spec)}

@@ -28,11 +28,13 @@ type rig struct {
 	calls  int
 }
 
-func run(t *testing.T, test func(r *rig)) {
+func run(t *testing.T, test func(r *rig)) { runInGroups(t, 1, test) }
+
+func runInGroups(t *testing.T, groups int, test func(r *rig)) {
 	t.Parallel()
 	InVirtualTime(t, func(t *testing.T) {
 		defer time.Sleep(2 * time.Minute) // also after a failure, the idle workers end
-		r := &rig{FakeCluster: NewFakeCluster(t, 3, 1), t: t, leader: "n1"}
+		r := &rig{FakeCluster: NewFakeCluster(t, 3, groups), t: t, leader: "n1"}
 		req := &api.WriteRequest{Collection: "orders"}
 		for i := range orders {
 			req.Items = append(req.Items, api.WriteItem{Op: api.OpPut, ID: fmt.Sprint("o", i), Body: Body(t, order(i, 0))})
@@ -399,4 +401,47 @@ func TestBadSettings(t *testing.T) {
 			t.Errorf("%s is accepted as %+v", text, s)
 		}
 	}
+}
+
+// TestGlobalIndexes: in many groups an index for one value becomes global, and local again when only writes remain.
+// A user's index only gets the proposal.
+func TestGlobalIndexes(t *testing.T) {
+	runInGroups(t, 24, func(r *rig) {
+		t := r.t
+		isGlobal := func(name string) bool {
+			c, _ := r.Places.View().Collection("orders")
+			x, _ := c.Index(name)
+			return x.Spec.Global
+		}
+		mine := automatic("code")
+		r.CreateIndex(t, "orders", mine)
+		r.CreateIndex(t, "orders", By("created"))
+		r.CreateIndex(t, "orders", By("total"))
+		r.ReconcileIndexes(t)
+		load := func() { r.find(10, `{"code":#}`, `{"created":#}`, `{"total":{"$lt":2}}`) }
+		load()
+		r.expect(byFields(r.advice().Changes), "global code", "global created")
+
+		r.set(`{"mode":"auto"}`)
+		r.steps(4, load)
+		if !isGlobal(mine.Name) || isGlobal("created_1") {
+			t.Fatalf("only the automatic index must be global: %+v", r.advice().Decisions)
+		}
+		r.CreateByValue(t, "orders", mine)
+		r.steps(2, load)
+		r.expect(r.advice().Changes, "global created")
+
+		time.Sleep(2 * time.Hour)
+		revision := 0
+		r.steps(2, func() {
+			revision++
+			for i := range 20 {
+				r.Put("n1", "orders", fmt.Sprint("o", i), M{"code": 1000*revision + i})
+			}
+			r.find(1, `{"code":#}`)
+		})
+		if isGlobal(mine.Name) {
+			t.Errorf("the index stays global under writes: %+v", r.advice().Decisions)
+		}
+	})
 }

@@ -4,7 +4,8 @@
 // written. No decision depends on how long anything took.
 //
 // Advice merges the nodes' query shapes (workload.go), derives an index for each expensive one (need.go,
-// propose.go), and prices it on samples of the documents and their changes (profile.go).
+// propose.go), and prices it on samples of the documents and their changes (profile.go). It also says which indexes
+// should be global (scope.go).
 //
 // Life of an automatic index (tuner.go):
 //

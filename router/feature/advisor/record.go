@@ -55,6 +55,8 @@ type entry struct {
 	Evicted bool // it is retiring for the budget
 	// Restored is when queries last needed it while it was hidden. That counts as a use.
 	Restored time.Time `json:",omitzero"`
+	// ScopeFixed is until when it stays global or local.
+	ScopeFixed time.Time `json:",omitzero"`
 }
 
 func (e *entry) isDamaged() bool {

@@ -95,7 +95,7 @@ func (t *round) run(ctx context.Context) error {
 		}
 		t.profiled = p
 	}
-	for _, stage := range []func(context.Context) error{t.finishRetiring, t.enforceBudget, t.judgeTrials, t.startTrials, t.watchActive} {
+	for _, stage := range []func(context.Context) error{t.finishRetiring, t.enforceBudget, t.judgeTrials, t.startTrials, t.watchActive, t.changeScope} {
 		if err := stage(ctx); err != nil {
 			return err
 		}
@@ -141,6 +141,8 @@ func (t *round) apply(ctx context.Context, e *entry) error {
 		req.Action = api.AlterDropIndex
 	case x.Spec.Hidden != req.Index.Spec.Hidden:
 		req.Action = api.AlterHideIndex
+	case x.Spec.Global != e.Spec.Global:
+		req.Action = api.AlterGlobalIndex
 	}
 	if req.Action != 0 {
 		// After a rejection, reconcile finds the catalog different from the record.
@@ -181,6 +183,8 @@ func (t *round) reconcile(ctx context.Context) error {
 			note(active, "adopt", "a restore or a user has created it")
 		case x != nil && e.Phase != manual && x.Spec.Hidden != (e.Phase != active):
 			note(manual, "release", "a user has hidden or unhidden it")
+		case x != nil && e.Phase != manual && x.Spec.Global != e.Spec.Global:
+			note(manual, "release", "a user has made it global or local, or it could not become global")
 		default:
 			continue
 		}

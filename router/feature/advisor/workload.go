@@ -20,6 +20,8 @@ type workload struct {
 	coll     *placement.Collection
 	now      time.Time
 	groups   int
+	nodes    int
+	targets  bool      // its indexes can become global or local
 	usable   []uint32  // the indexes that queries may use
 	queries  []*query  // the most expensive first
 	calls    uint64    // of all time
@@ -51,7 +53,8 @@ func (a *Advisor) workload(ctx context.Context, v *placement.View, c *placement.
 	a.reads.Parallel(len(v.Nodes), func(i int) {
 		histories[i], _ = a.reads.HistoryOf(ctx, v.Nodes[i].ID, c.ID) // the node is reported as missing
 	})
-	w := &workload{coll: c, now: a.reads.Opts.Clock.Now().Time(), groups: len(v.Groups)}
+	w := &workload{coll: c, now: a.reads.Opts.Clock.Now().Time(), groups: len(v.Groups), nodes: len(v.Nodes)}
+	w.targets = v.Level >= placement.Level5
 	for i := range c.Indexes {
 		if c.Indexes[i].Usable() {
 			w.usable = append(w.usable, uint32(c.Indexes[i].ID))

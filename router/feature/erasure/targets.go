@@ -211,7 +211,7 @@ func (x *erasure) findCopies(ctx context.Context, cutoff hlc.Timestamp) ([]*hit,
 			derived(unique.Entries(t.ID), t.Collection, always, held)
 		}
 		for _, index := range t.Indexes {
-			if index.Spec.ByValue() {
+			if index.Spec.ByValue() || index.Releasing {
 				derived(unique.IndexEntries(index.ID), t.Collection, always, held)
 			}
 		}

@@ -139,11 +139,15 @@ type alterIndexRequest struct {
 	indexChange
 	Hidden      *bool   `json:"hidden,omitzero" choice:"true"`
 	ExpireAfter *uint64 `json:"expireAfterSeconds,omitzero" choice:"true"`
+	Global      *bool   `json:"global,omitzero" choice:"true"`
 }
 
 func alterIndex(ctx context.Context, c *call, in *alterIndexRequest) (*noContent, error) {
 	if in.Hidden != nil {
 		return in.change(ctx, c, api.AlterHideIndex, api.IndexSpec{Hidden: *in.Hidden})
+	}
+	if in.Global != nil {
+		return in.change(ctx, c, api.AlterGlobalIndex, api.IndexSpec{Global: *in.Global})
 	}
 	return in.change(ctx, c, api.AlterExpireIndex, api.IndexSpec{ExpireAfter: *in.ExpireAfter})
 }

@@ -22,8 +22,8 @@ func init() {
 	})
 }
 
-// runCollMod changes a view, a validator, an index's visibility or TTL, or idb's own options retentionSeconds,
-// keepVersions and accessPolicy.
+// runCollMod changes a view, a validator, an index's visibility or TTL, or idb's own options global,
+// retentionSeconds, keepVersions and accessPolicy.
 func runCollMod(ctx context.Context, c *call, r *reply) error {
 	name, err := c.target()
 	if err != nil {
@@ -99,11 +99,23 @@ func (c *call) modifyCollection(ctx context.Context, r *reply, d *api.Descriptor
 	err = c.modifySeries(ctx, d)
 	for i := 0; err == nil && i < len(changes); i++ {
 		err = c.alter(ctx, changes[i])
+		if change := &changes[i]; err == nil && change.Action == api.AlterGlobalIndex && change.Index.Spec.Global {
+			err = c.awaitGlobal(ctx, change.Name, change.Index.Spec.Name)
+		}
 	}
 	if err == nil && c.hasValidatorOption() {
 		err = c.modifyValidator(ctx, d)
 	}
 	return err
+}
+
+// awaitGlobal returns when queries use the global entries of an index, as createIndexes waits for a build.
+func (c *call) awaitGlobal(ctx context.Context, collection, name string) error {
+	x, e := c.engine.AwaitIndex(ctx, collection, name)
+	if e == nil && !x.Spec.Global {
+		e = api.StaysLocal(collection, name)
+	}
+	return router.AsError(e)
 }
 
 // checkPolicy validates a change for a user who may make it. The others get the error of the change itself.
@@ -131,7 +143,7 @@ func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 	switch {
 	case f.has("name") == f.has("keyPattern"):
 		return nil, refuse(codeInvalidOptions, "Must specify either index name or key pattern, and not both")
-	case !f.has("hidden") && !f.has("expireAfterSeconds") && !f.has("unique") && !f.has("prepareUnique"):
+	case !f.has("hidden") && !f.has("expireAfterSeconds") && !f.has("unique") && !f.has("prepareUnique") && !f.has("global"):
 		return nil, refuse(codeInvalidOptions, "no expireAfterSeconds, hidden, unique, or prepareUnique field")
 	case f.has("unique") && !f.flag("unique"):
 		return nil, refuse(codeBadValue, "collMod: an index cannot become non-unique (drop it, and create another one)")
@@ -149,6 +161,8 @@ func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 		return nil, refuse(codeAmbiguousIndex, "index keyPattern %s matches %d indexes, must use index name", shown(f.get("keyPattern")), len(found))
 	case indexName(found[0]) == "_id_" && f.has("expireAfterSeconds"):
 		return nil, refuse(codeInvalidOptions, "the _id field does not support TTL indexes")
+	case indexName(found[0]) == "_id_" && f.has("global"):
+		return nil, refuse(codeInvalidOptions, "the _id index cannot be global (a query by _id already reads one shard group)")
 	case indexName(found[0]) == "_id_":
 		return nil, refuse(codeBadValue, "can't hide the _id index")
 	case f.flag("prepareUnique") || f.flag("unique") && !truth(fieldOf(found[0], "unique")):
@@ -160,7 +174,7 @@ func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 // indexChanges returns the changes of an index, and reports the old and the new values.
 func (c *call) indexChanges(r *reply, d *api.Descriptor) (changes []api.AlterRequest, err error) {
 	f, err := fieldsOf("collMod.index", c.get("index"), shapes{
-		"name": text, "keyPattern": object, "hidden": flag, "expireAfterSeconds": whole, "unique": flag, "prepareUnique": flag,
+		"name": text, "keyPattern": object, "hidden": flag, "expireAfterSeconds": whole, "unique": flag, "prepareUnique": flag, "global": flag,
 	})
 	if err != nil {
 		return nil, err
@@ -179,6 +193,10 @@ func (c *call) indexChanges(r *reply, d *api.Descriptor) (changes []api.AlterReq
 			change.Action, change.Index.Spec.Hidden = api.AlterHideIndex, truth(v)
 			r.bool("hidden_old", truth(old))
 			r.bool("hidden_new", truth(v))
+		case one.name == "global" && truth(old) != truth(v):
+			change.Action, change.Index.Spec.Global = api.AlterGlobalIndex, truth(v)
+			r.bool("global_old", truth(old))
+			r.bool("global_new", truth(v))
 		case one.name != "expireAfterSeconds":
 		case seconds < 0 || seconds == 0 && isNotFinite(v): // for MongoDB NaN is 0, which deletes all documents
 			return nil, refuse(codeInvalidOptions, "TTL index 'expireAfterSeconds' option must be a number from 0 to %d", maxExpiry)

@@ -35,7 +35,7 @@ var notes = map[string]string{
 	"$currentOp":       "First stage only.",
 	"$merge":           "Not allowed in a transaction.",
 	"$out":             "Not allowed in a transaction.",
-	"$searchMeta":      "Use `$search` with `$count` or `$group`.",
+	"$searchMeta":      "See [counts and facets](text-search.md#counts-and-facets).",
 	"$vectorSearch":    "See [vector search](vector-search.md).",
 
 	"planCacheClear":      "Clears the collection's plans of all shapes, on this node.",
@@ -48,10 +48,10 @@ var notes = map[string]string{
 // gaps describe commands and stages that are partially supported.
 var gaps = map[string]string{
 	"abortTransaction": "Collections and indexes created by the transaction remain.",
-	"collMod":          "Sets the [validator](schemas.md), idb's [`accessPolicy`](policies.md), `hidden` and `expireAfterSeconds` of an index, `viewOn` and `pipeline` of a view, `timeseries` and `expireAfterSeconds` of a time series, `cappedSize` and `cappedMax`, and the [retention](history.md) of a collection with `retentionSeconds` (0: the default; -1: forever) and `keepVersions`. `changeStreamPreAndPostImages` has no effect.",
+	"collMod":          "Sets the [validator](schemas.md), idb's [`accessPolicy`](policies.md), `hidden`, `expireAfterSeconds` and idb's `global` of an index, `viewOn` and `pipeline` of a view, `timeseries` and `expireAfterSeconds` of a time series, `cappedSize` and `cappedMax`, and the [retention](history.md) of a collection with `retentionSeconds` (0: the default; -1: forever) and `keepVersions`. `changeStreamPreAndPostImages` has no effect.",
 	"collStats":        "Sizes cover documents, not indexes.",
 	"create":           "Collections, [time series](mongodb.md#time-series) and views. A [capped collection](insertion-order.md) counts stored bytes. `insertionOrder` is idb's own option.",
-	"createIndexes":    "Unique, sparse, partial, hidden, hashed, wildcard, text, geospatial and TTL [indexes](indexes.md).",
+	"createIndexes":    "Unique, sparse, partial, hidden, global, hashed, wildcard, text, geospatial and TTL [indexes](indexes.md).",
 	"find":             "No `showRecordId`.",
 	"getCmdLineOpts":   "Returns no settings.",
 	"getLog":           "Returns no log lines.",

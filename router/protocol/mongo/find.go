@@ -25,7 +25,10 @@ func init() {
 		run: runFind,
 	})
 	register("count", command{
-		reads: true, fields: shapes{"count": anything, "query": object, "limit": anything, "skip": count, "hint": anything, "collation": object, "fields": anything, "queryOptions": anything},
+		reads: true, fields: shapes{
+			"count": anything, "query": object, "limit": anything, "skip": count, "hint": anything, "collation": object, "fields": anything, "queryOptions": anything,
+			"maxStalenessMS": whole,
+		},
 		run: runCount,
 	})
 	register("distinct", command{
@@ -274,6 +277,14 @@ func (c *call) countQuery(ctx context.Context) (*engine.Query, error) {
 		return nil, refuse(codeFailedToParse, "limit has a fraction, or is no number of 64 bits: %s", shown(v))
 	}
 	q.Want, q.Skip, q.Limit = api.WantCount, uint64(c.number("skip")), uint64(max(limit, -limit))
+	if !c.has("maxStalenessMS") {
+		return q, nil
+	}
+	stale := c.number("maxStalenessMS")
+	if stale <= 0 || q.Tx != nil || q.AtTime != 0 {
+		return nil, refuse(codeInvalidOptions, "maxStalenessMS must be positive, and cannot be used in a transaction or with a snapshot")
+	}
+	q.Level, q.MaxStale = api.LevelStale, uint64(min(stale, math.MaxInt32))*1000
 	return q, nil
 }
 

@@ -17,7 +17,7 @@ var indexOptions = shapes{
 	"key": object, "name": text, "ns": text, "v": whole, "unique": flag, "background": anything, "sparse": flag, "hidden": boolean,
 	"expireAfterSeconds": anything, "partialFilterExpression": object, "collation": object, "storageEngine": object, "weights": object | text | array, "default_language": text,
 	"language_override": text, "textIndexVersion": whole, "2dsphereIndexVersion": whole, "bits": whole, "min": anything, "max": anything, "wildcardProjection": object,
-	"dropDups": anything, "prepareUnique": flag, "clustered": flag,
+	"dropDups": anything, "prepareUnique": flag, "clustered": flag, "global": flag,
 }
 
 // ignoredOptions have had a meaning once.
@@ -378,7 +378,7 @@ func (s *indexSpec) kept() (doc.Raw, error) {
 	for _, one := range s.list {
 		value := any(one.value)
 		switch one.name {
-		case "hidden", "prepareUnique", "clustered":
+		case "hidden", "prepareUnique", "clustered", "global":
 			if !truth(one.value) {
 				continue
 			}
@@ -455,7 +455,7 @@ func conflicts(have []doc.Raw, index doc.Raw) (exists bool, err error) {
 			return true, nil
 		case isText(old) && isText(index) && !(same && sameName):
 			return false, refuse(codeIndexOptionsDiffer, "only one text index per collection allowed, found existing text index %q", indexName(old))
-		case same && sameOptions(old, index, "expireAfterSeconds", "hidden") && sameName:
+		case same && sameOptions(old, index, "expireAfterSeconds", "hidden") && sameName && (isGlobal(old) || !isGlobal(index)):
 			return true, nil
 		case same && sameName:
 			return false, refuse(codeIndexOptionsDiffer, "An equivalent index already exists with the same name but different options: %s", shown(old))
@@ -467,6 +467,8 @@ func conflicts(have []doc.Raw, index doc.Raw) (exists bool, err error) {
 	}
 	return false, nil
 }
+
+func isGlobal(index doc.Raw) bool { return truth(fieldOf(index, "global")) }
 
 func kindsOf(index doc.Raw) (kinds []string) {
 	for it := indexKey(index).Iter(); it.Next(); {

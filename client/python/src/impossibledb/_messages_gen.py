@@ -577,6 +577,7 @@ class IndexInfo:
     failed: str = ""
     definition: bytes = b""
     unbuilt: bool = False
+    global_at: int = 0
 
 
 @dataclasses.dataclass(slots=True)
@@ -1196,6 +1197,7 @@ ALTER_DROP = 3
 ALTER_DROP_INDEX = 6
 ALTER_DROP_VIEW = 11
 ALTER_EXPIRE_INDEX = 8
+ALTER_GLOBAL_INDEX = 32
 ALTER_HIDE_INDEX = 7
 ALTER_MATERIALIZE = 30
 ALTER_OPTIONS = 4
@@ -1311,7 +1313,7 @@ LAYOUTS: dict[type[Any], str] = {
     HoldReply: "uint64 []CollectionInfo Settings []CatalogChange uint64 Revisions?",
     HoldRequest: "RequestID uint64 uint32 string uint64",
     IndexField: "string bool bool",
-    IndexInfo: "uint32 IndexSpec uint64 []uint32 string bytes? bool?",
+    IndexInfo: "uint32 IndexSpec uint64 []uint32 string bytes? bool? uint64?",
     IndexProgress: "uint32 uint32 bool uint64 uint64 uint32 string",
     IndexSpec: "string []IndexField bool bytes bool bytes bool bool uint64 bytes bool []string uint32? string? bytes?",
     IndexUse: "uint32 string string uint64 uint64 uint64 uint64 uint64 uint64 []PlanStep []PlanOther",

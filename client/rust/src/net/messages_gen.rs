@@ -71,7 +71,7 @@ messages! {
     HistoryReply { versions: Vec<Document>, more: bool, cost: Cost } []
     HistoryRequest { collection: String, epoch: u64, direct: bool, id: Id, before: u64, limit: u32, no_body: bool } []
     IndexField { path: String, descending: bool, hashed: bool } []
-    IndexInfo { id: u32, spec: IndexSpec, created_at: u64, building: Vec<u32>, failed: String } [definition: Box<[u8]>, unbuilt: bool]
+    IndexInfo { id: u32, spec: IndexSpec, created_at: u64, building: Vec<u32>, failed: String } [definition: Box<[u8]>, unbuilt: bool, global_at: u64]
     IndexProgress { index: u32, group: u32, built: bool, documents: u64, done: u64, traits: u32, error: String } []
     IndexSpec { name: String, fields: Vec<IndexField>, sparse: bool, partial: Box<[u8]>, hidden: bool, collation: Box<[u8]>, unique: bool, expires: bool, expire_after: u64, projection: Box<[u8]>, global: bool, include: Vec<String> } [version: u32, kind: String, options: Box<[u8]>]
     IndexUse { group: u32, index: String, how: String, keys: u64, docs: u64, found: u64, bytes: u64, micros: u64, cost: u64, steps: Vec<PlanStep>, others: Vec<PlanOther> } []
@@ -138,6 +138,7 @@ pub const ALTER_DROP: u8 = 3;
 pub const ALTER_DROP_INDEX: u8 = 6;
 pub const ALTER_DROP_VIEW: u8 = 11;
 pub const ALTER_EXPIRE_INDEX: u8 = 8;
+pub const ALTER_GLOBAL_INDEX: u8 = 32;
 pub const ALTER_HIDE_INDEX: u8 = 7;
 pub const ALTER_MATERIALIZE: u8 = 30;
 pub const ALTER_OPTIONS: u8 = 4;

@@ -65,10 +65,15 @@ func (r *Run) transact(ctx context.Context, rng *rand.Rand) error {
 	return err
 }
 
-// changeIndex drops an index if it exists, and creates it otherwise.
+// changeIndex drops an index if it exists, and creates it otherwise. It may instead make one global or local.
 func (r *Run) changeIndex(ctx context.Context, rng *rand.Rand) error {
 	c, x := r.o.DB.Collection(collection), indexes[rng.IntN(len(indexes))]
-	err := c.DropIndex(ctx, x.Name)
+	var err error
+	if x.Name == "global" && rng.IntN(2) == 0 {
+		err = c.SetIndexGlobal(ctx, x.Name, rng.IntN(2) == 0)
+	} else {
+		err = c.DropIndex(ctx, x.Name)
+	}
 	if errors.Is(err, client.ErrIndexNotFound) {
 		_, err = c.CreateIndex(ctx, x)
 	}

@@ -63,6 +63,7 @@ var (
 	uniqueRules     = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestUnique$", seconds: 60}
 	intents         = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestIntentResolvedElsewhere$", seconds: 30}
 	simBank         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "bank"}, seconds: 60}
+	simTargeted     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "targeted"}, seconds: 60}
 	simSchema       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "schema"}, seconds: 60}
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
 	searchList      = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchValidatedByList$", seconds: 30}
@@ -170,6 +171,9 @@ var (
 	uniqueBuilt     = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestUniqueIndexOnDocuments$", seconds: 10}
 	globalFinds     = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestGlobalIndex$", seconds: 30}
 	globalLooks     = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestGlobalIndexLooksAgain$", seconds: 10}
+	targetedFinds   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestTargetedFinds$", seconds: 30}
+	targetedCommit  = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestTargetedCommit$", seconds: 10}
+	becomesGlobal   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestIndexBecomesGlobal$", seconds: 10}
 	pipelineInstant = catcher{ring: "unit", pkg: "router/engine", run: "^TestPipelineOfOneInstant$", seconds: 10}
 	joinTimestamps  = catcher{ring: "unit", pkg: "router/engine", run: "^TestJoinSeesAcknowledgedWrite$", seconds: 10}
 	globalEnds      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestGlobalIndexEnds$", seconds: 20}
@@ -408,6 +412,11 @@ var table = []row{
 	{mutant.ExpiryUnchecked, "a document expires although it was written since", expiry, `which was written in time`, 3},
 	{mutant.GlobalUntaken, "writes make no entries in global indexes", globalFinds, `, want `, 3},
 	{mutant.GlobalLookedOnce, "nobody asks whether the entries of a global index have changed since they were read", globalLooks, `want b`, 3},
+	{mutant.GlobalArraysSorted, "a document with an array has global entries in the order of its elements", targetedFinds, `, want `, 1},
+	{mutant.GlobalGenerationsAlike, "entries count after their index has become local and global again", targetedCommit, `after global again`, 1},
+	{mutant.TargetStopsEarly, "a targeted query returns the matches among its first candidates", targetedFinds, `, want `, 1},
+	{mutant.TargetBeforeBuild, "entries by value are read at a timestamp before their build", becomesGlobal, `at an earlier timestamp`, 1},
+	{mutant.TargetUnvalidated, "a commit does not depend on the entries by value that it has read", simTargeted, `write skew`, 10},
 	{mutant.ReadSetLastOnly, "an optimistic pipeline validates only its last find", pipelineInstant, `want one result`, 3},
 	{mutant.JoinAtFirstClock, "a join reads at the timestamp of its first find", joinTimestamps, `want the new name`, 3},
 	{mutant.GlobalEndsEarly, "writes do not keep a dropped global index while others may read it", globalEnds, `want a and b`, 3},

@@ -146,6 +146,7 @@ var makers = []struct {
 	{"schema", "writes and transactions while the schema is tightened", newSchemas, false},
 	{"reference", "writes and deletes of documents that reference each other", newReferences, false},
 	{"geo", "searches for the nearest documents, and transactions that depend on an area", newTaxis, false},
+	{"targeted", "queries by a unique and a global index, while those come and go", newSeats, false},
 	{"vector", "vector searches beside transactions that move what they find", newVectors, false},
 	{"session", "transactions and writes by filter through session messages, resent to other nodes", newSessions, false},
 	{"stream", "appends to event streams, and readers that follow all streams in commit order", newStreams, false},

@@ -18,6 +18,7 @@ import (
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine/commit"
 	"github.com/impossibledb/idb/router/engine/jobs"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -69,7 +70,7 @@ func (r *Tasks) IndexJobs(v *placement.View) []jobs.Job {
 func (j indexJob) Spec() jobs.Spec {
 	spec := jobs.Spec{
 		ID: fmt.Sprint("index-", j.x.ID), Collection: j.c.Name, Description: "build index " + j.x.Spec.Name,
-		Groups: router.GroupIDs(j.v), Revision: fmt.Sprint(j.x.CreatedAt), Rest: 1,
+		Groups: router.GroupIDs(j.v), Revision: fmt.Sprint(max(j.x.CreatedAt, j.x.GlobalAt)), Rest: 1,
 	}
 	if j.x.Holds() {
 		spec.SaveEvery = buildSaveEvery
@@ -105,6 +106,11 @@ func (j indexJob) Step(ctx context.Context, run *jobs.Run, checkpoint []byte) (n
 }
 
 func (j indexJob) Cancel(ctx context.Context, _ *api.JobInfo) (string, error) {
+	if j.x.Converting {
+		local := &placement.SetGlobal{Request: j.r.NewRequestID(), Collection: j.c.Name, Name: j.x.Spec.Name}
+		err := router.Propose(ctx, j.r.Opts.Placement, placement.Command{SetGlobal: local})
+		return fmt.Sprintf("index %s of %s stays local", j.x.Spec.Name, j.c.Name), err
+	}
 	if e := j.r.DropIndex(ctx, j.c.Name, j.x.Spec.Name); e != nil {
 		return "", e
 	}
@@ -151,13 +157,25 @@ func (b *uniqueBuild) step(ctx context.Context, run *jobs.Run, checkpoint []byte
 	switch {
 	case err != nil:
 		return nil, false, err
-	case why != "":
-		return nil, true, router.Propose(ctx, b.r.Opts.Placement, placement.Command{IndexFailed: &placement.IndexFailed{Collection: b.c.ID, Index: b.x.ID, Reason: why}})
-	case !batch.more:
-		return nil, true, router.Propose(ctx, b.r.Opts.Placement, placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: b.c.ID, Index: b.x.ID, Group: b.group}})
+	case why != "" || !batch.more:
+		return nil, true, router.Propose(ctx, b.r.Opts.Placement, b.outcome(why))
 	}
 	run.Progress(min((total+before+batch.read)/2, total), total)
 	return append(binary.AppendUvarint([]byte{1}, before+batch.read), batch.last...), false, nil
+}
+
+// outcome returns the command that ends the group's build, which has failed for a reason unless that is empty.
+func (b *uniqueBuild) outcome(why string) placement.Command {
+	switch {
+	case b.x.Converting:
+		if why != "" { // the catalog keeps no reason for an index that still works
+			b.r.Log.Warn("an index cannot become global", "collection", b.c.Name, "index", b.x.Spec.Name, "reason", why)
+		}
+		return placement.Command{Converted: &placement.Converted{Collection: b.c.ID, Index: b.x.ID, Group: b.group, GlobalAt: b.x.GlobalAt, Failed: why != ""}}
+	case why != "":
+		return placement.Command{IndexFailed: &placement.IndexFailed{Collection: b.c.ID, Index: b.x.ID, Reason: why}}
+	}
+	return placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: b.c.ID, Index: b.x.ID, Group: b.group}}
 }
 
 // claimBatch is the documents of one step.
@@ -183,7 +201,7 @@ func (b *uniqueBuild) next(ctx context.Context, set *unique.Set, after string) (
 		batch.read++
 		size += len(d.Body)
 		batch.last = d.ID
-		if held := set.Values(d.ID, d.Body); len(held) > 0 {
+		if held, matters := valuesOf(set, &d); matters {
 			batch.docs = append(batch.docs, claimed{d.ID, hlc.Timestamp(d.UpdatedAt), bytes.Clone(d.Body), held})
 			size += 64 * len(held)
 			values += len(held)
@@ -191,6 +209,12 @@ func (b *uniqueBuild) next(ctx context.Context, set *unique.Set, after string) (
 		return true
 	})
 	return batch, err
+}
+
+// valuesOf returns the values of a document, and whether it has any or too many.
+func valuesOf(set *unique.Set, d *api.Document) (held []unique.Held, matters bool) {
+	held = set.Values(d.ID, d.Body)
+	return held, len(held) > 0 || set.Check(d.ID, d.Body) != ""
 }
 
 var errBusyDocuments = errors.New("others write the documents all the time")
@@ -218,7 +242,7 @@ func (b *uniqueBuild) claim(ctx context.Context, set *unique.Set, docs []claimed
 					continue
 				}
 				holder[h] = d
-				t.AddEntry(v, b.c, h, txn.Op{Op: set.Take(&h), Body: unique.Body(d.id)})
+				t.AddEntry(v, b.c, h, commit.TakeOp(set, &h, d.id))
 			}
 		}
 		other := ""
@@ -283,7 +307,7 @@ func (b *uniqueBuild) again(ctx context.Context, set *unique.Set, docs []claimed
 		if err != nil {
 			return nil, err
 		}
-		if held := set.Values(d.ID, d.Body); len(held) > 0 {
+		if held, matters := valuesOf(set, &d); matters {
 			now = append(now, claimed{d.ID, hlc.Timestamp(d.UpdatedAt), bytes.Clone(d.Body), held})
 		}
 	}

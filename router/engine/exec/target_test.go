@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/placement"
 	. "github.com/impossibledb/idb/router/routertest"
 )
 
@@ -187,6 +188,24 @@ func TestGlobalIndexUnderWrites(t *testing.T) {
 	}
 }
 
+// findBy makes one optimistic attempt at {v: 1} by an old catalog. It returns nil if that fails.
+func findBy(t *testing.T, c *FakeCluster, old *placement.View) (_ *api.FindPage, isTargeted bool) {
+	req := &api.FindRequest{Collection: "items", Filter: Value(t, `{"v":1}`), NoCursor: true}
+	f := Component[*Executor](c.Nodes["n1"].Router).newFind(nil, nil, req, time.Now())
+	f.view = old
+	f.coll, _ = old.Collection("items")
+	if e := f.parse(time.Now()); e != nil {
+		t.Fatal(e)
+	}
+	var e *api.Error
+	if f.access, e = f.allowedAccess(); e != nil {
+		t.Fatal(e)
+	}
+	f.groups = f.holders()
+	page, err := f.readValidated(t.Context(), &optimisticRead{})
+	return page, err == nil && f.target != nil
+}
+
 // TestGlobalIndexEnds: a node that has not heard of a global index's end finds what others write,
 // until every group has removed the index.
 func TestGlobalIndexEnds(t *testing.T) {
@@ -195,23 +214,10 @@ func TestGlobalIndexEnds(t *testing.T) {
 	c.CreateByValue(t, "items", Global(By("v")))
 	old := c.Places.View()
 	find := func() *api.FindPage {
-		req := &api.FindRequest{Collection: "items", Filter: Value(t, `{"v":1}`), NoCursor: true}
-		f := Component[*Executor](c.Nodes["n1"].Router).newFind(nil, nil, req, time.Now())
-		f.view = old
-		f.coll, _ = old.Collection("items")
-		if e := f.parse(time.Now()); e != nil {
-			t.Fatal(e)
+		if page, isTargeted := findBy(t, c, old); isTargeted {
+			return page
 		}
-		var e *api.Error
-		if f.access, e = f.allowedAccess(); e != nil {
-			t.Fatal(e)
-		}
-		f.groups = f.holders()
-		page, err := f.readValidated(t.Context(), &optimisticRead{})
-		if err != nil || !strings.HasSuffix(f.plan, "entries by value") {
-			return nil
-		}
-		return page
+		return nil
 	}
 	drop := func() error {
 		return c.Serve("n2", api.KindChangeIndex, &api.ChangeIndexRequest{Collection: "items", Name: "v_1", Change: api.DropIndex}, new(api.IndexInfo))
