@@ -109,6 +109,19 @@ part_scifact() {
     MONGOD=$MONGOD scripts/compare/text.sh "$(realpath "$SCIFACT")"
 }
 
+# the CPU time of a query on 3 and on 30 nodes
+part_nodes() {
+    need python3
+    STEPS=nodes scripts/compare/scale.sh
+}
+
+# $search in 1,000,000 texts, beside Tantivy and PostgreSQL (PG_BIN)
+part_million() {
+    need python3
+    need_var PG_BIN "the folder of PostgreSQL's programs"
+    STEPS=search scripts/compare/scale.sh
+}
+
 # vector search beside pgvector, hybrid search and LangChain (SCIFACT, PG_BIN)
 part_vectors() {
     need python3

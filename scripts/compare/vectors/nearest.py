@@ -1,10 +1,7 @@
 """Recall and latency of the ten nearest neighbors, with and without a filter."""
 
-import os
 import statistics
 import struct
-import subprocess
-import tempfile
 import time
 import urllib.request
 from collections.abc import Callable
@@ -16,7 +13,7 @@ from pathlib import Path
 import numpy as np
 import psycopg
 from orders.clusters import HOST, Idb
-from orders.settings import ComparisonError
+from orders.postgres import start_postgres
 
 from . import embeddings, indexes
 from .embeddings import DIMENSIONS, Vectors
@@ -26,7 +23,6 @@ CLAIMS, CITIES = 200, 100  # queries of each kind
 TAGS = 100  # a vector's tag is its number modulo this, so one tag selects 1 %
 RECALL = 0.95
 WIDTHS = (10, 20, 40, 80, 160, 320, 640)  # each system is judged by the first that has enough recall
-PG_PORT = 25650
 
 Search = Callable[[Vectors, int | None], list[int]]  # a query and a tag, if it has a filter
 
@@ -104,24 +100,6 @@ class PackedVector(psycopg.adapt.Dumper):
 
     def dump(self, obj: Vectors) -> bytes:
         return struct.pack(">HH", len(obj), 0) + obj.astype(">f4").tobytes()
-
-
-def start_postgres(programs: Path, stack: ExitStack) -> psycopg.Connection[tuple[int]]:
-    directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="pgvector-"))
-    user = "nobody" if os.geteuid() == 0 else None  # PostgreSQL does not run as root
-    if user:
-        subprocess.run(["chown", user, directory], check=True)
-
-    def run(program: str, *arguments: str) -> None:
-        command = [str(programs / program), "-D", directory, *arguments]
-        if subprocess.run(command, user=user, cwd=directory, stdout=subprocess.DEVNULL, check=False).returncode != 0:
-            raise ComparisonError(f"{' '.join(command)} failed")
-
-    run("initdb", "--username=postgres", "--auth=trust")
-    options = f"-h {HOST} -p {PG_PORT} -k '' -c shared_buffers=512MB -c maintenance_work_mem=512MB"
-    run("pg_ctl", "start", "-o", options, "-l", f"{directory}/log")
-    stack.callback(run, "pg_ctl", "stop", "-m", "immediate")
-    return stack.enter_context(psycopg.connect(host=HOST, port=PG_PORT, user="postgres", autocommit=True))
 
 
 def load_postgres(pg: psycopg.Connection[tuple[int]], data: Data) -> Search:

@@ -1,0 +1,1 @@
+"""Measures how costs grow with the nodes and with the documents. See README.md."""
