@@ -61,7 +61,8 @@ func (q *Query) CountDocument(counter Counter, d *api.Document) (Statistics, err
 // entries of its terms, or if the index lacks their terms, as it does those of masked values.
 func searchVisible(ctx context.Context, s *Search, counter Counter) (*Result, error) {
 	x, q := s.x, s.x.q
-	if !q.Rules.IndexedSearch || len(q.Rules.Masked) > 0 || q.Access.PlanOnly {
+	resumesScan := q.Inside != "" || q.After != "" && (q.Rank.Counting || q.Rank.InOrder)
+	if !q.Rules.IndexedSearch || len(q.Rules.Masked) > 0 || q.Access.PlanOnly || resumesScan {
 		return nil, nil
 	}
 	stored, err := counter.Count(ctx, s)

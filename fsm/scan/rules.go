@@ -37,6 +37,14 @@ func (q *Query) Planned() *query.Filter {
 	return q.Filter.Within(q.Rules.Read, nil)
 }
 
+// PlannedSort is the sort if an index may serve it, and nil if it reads a concealed field.
+func (q *Query) PlannedSort() *query.Sort {
+	if q.Sort == nil || q.Rules != nil && q.conceals(q.Sort.Reads()) {
+		return nil
+	}
+	return q.Sort
+}
+
 // conceals reports whether a part of the query, which reads these paths or else any, may read a concealed field.
 func (q *Query) conceals(paths []string, known bool) bool {
 	return q.Rules.ConcealsFields() && (!known || slices.ContainsFunc(paths, q.Rules.Conceals))
@@ -47,7 +55,7 @@ func (q *Query) restrict(p *plan.Question) {
 	if !q.Rules.ConcealsFields() {
 		return
 	}
-	if q.Sort != nil && q.conceals(q.Sort.Reads()) {
+	if q.PlannedSort() != q.Sort {
 		p.InOrder, p.Bare = false, false
 	}
 	if q.Fields != nil && q.conceals(q.Fields.Paths()) || q.Values != nil && q.conceals(q.Values.Reads()) || q.Grouping != nil && q.conceals(q.Grouping.Reads()) {

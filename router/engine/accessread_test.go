@@ -475,3 +475,61 @@ func TestIndexedSearchUnderPolicy(t *testing.T) {
 		t.Errorf("with hidden documents: %s, want %s; it has read %d documents", got, want, examined)
 	}
 }
+
+// The statistics of a search are the same if its scan of the visible documents pauses inside a partition, although
+// the index is cheaper for the partitions that remain.
+func TestSearchUnderPolicyInSteps(t *testing.T) {
+	c := withAdmin(t, routertest.NewFakeCluster(t, 2, 1))
+	c.role("member", api.Grant{Rights: api.RightRead, On: "*"})
+	c.ada = c.login("ada", "member")
+	_, e := c.admin.Alter(t.Context(), &api.AlterRequest{Name: "items", Action: api.AlterCreate, Options: api.CollectionOptions{Separator: "/"}})
+	c.expect(api.CodeOK, e)
+	c.setPolicy(api.CodeOK, c.admin, api.AlterSetPolicy, api.PolicyAccess, `{"version": 2, "roles": {"member": {"read": {"owner": "$$user.id"}}}}`)
+	bodies := map[string]string{}
+	for i := range 321 {
+		id, title := fmt.Sprint("together/", i), "red"
+		if i < 21 {
+			id, title = fmt.Sprint("apart", i), "red blue"
+		} else if i < 41 {
+			title = "green"
+		}
+		bodies[id] = fmt.Sprintf(`{"owner": "ada", "title": %q}`, title)
+	}
+	c.put("items", bodies)
+	c.CreateIndex(t, "items", api.IndexSpec{Name: "default", Kind: api.SearchIndex, Options: routertest.Value(t, `{"mappings": {"dynamic": true}}`)})
+	search := func(docs int) string {
+		c.Nodes["n1"].Router.Opts.FindDocs = docs
+		pipeline := routertest.Value(t, `[{"$search": {"text": {"query": "red blue", "path": "title"}}}, {"$limit": 3},
+			{"$project": {"s": {"$meta": "searchScore"}}}]`)
+		page, e := c.ada.Aggregate(t.Context(), &api.AggregateRequest{Collection: "items", Pipeline: pipeline}, nil)
+		c.expect(api.CodeOK, e)
+		return doc.Raw(page.Results).String()
+	}
+	if got, want := search(30), search(1000); got != want {
+		t.Errorf("in several requests: %s, want %s", got, want)
+	}
+}
+
+// The entries of a global index are in the order of the stored values, which a sort must not reveal.
+func TestGlobalIndexOrderUnderPolicy(t *testing.T) {
+	c := newReadCluster(t)
+	for i, secret := range []int{5, 9, 1, 7, 3, 8} {
+		c.Put("n1", "items", fmt.Sprint("d", i), routertest.M{"owner": "ada", "n": 1, "ssn": secret, "card": secret})
+	}
+	for _, field := range []string{"ssn", "card"} {
+		first := func() (all string) {
+			for _, direction := range []int{1, -1} {
+				pipeline := fmt.Sprintf(`[{"$match": {"n": 1}}, {"$sort": {%q: %d}}, {"$limit": 2}]`, field, direction)
+				page, e := c.ada.Aggregate(t.Context(), &api.AggregateRequest{Collection: "items", Pipeline: routertest.Value(t, pipeline)}, nil)
+				c.expect(api.CodeOK, e)
+				all += doc.Raw(page.Results).String()
+			}
+			return all
+		}
+		want := first()
+		c.Held(t, "items", c.CreateByValue(t, "items", routertest.Global(routertest.By("n", field))))
+		if got := first(); got != want {
+			t.Errorf("by %s: %s, want %s", field, got, want)
+		}
+	}
+}

@@ -78,7 +78,7 @@ func (f *findExecution) planTarget(x *placement.Index) *target {
 	case x.Spec.Global && x.GlobalAt == 0:
 		t.lookup = plan.ByValue(filter, x.Keys(), globalValues)
 	case x.Spec.Global:
-		t.lookup = plan.ByScalars(filter, f.query.Sort, x.Keys(), max(values, globalValues), unique.RestBytes)
+		t.lookup = plan.ByScalars(filter, f.query.PlannedSort(), x.Keys(), max(values, globalValues), unique.RestBytes)
 	}
 	return t
 }
