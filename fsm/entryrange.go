@@ -54,6 +54,7 @@ func (a *applier) withGlobal(x *groupIndex, global bool) (*groupIndex, error) {
 		return &changed, err
 	}
 	a.rebound = true // optimistic reads of the entries fail
+	a.sealNow = true // the tail's changes of the entries must not outlast them
 	a.fork()
 	return &changed, a.removeAll(unique.IndexEntries(x.id), false)
 }
