@@ -46,6 +46,8 @@ func TestMongoGlobalIndex(t *testing.T) {
 		{`{"createIndexes":"c","indexes":[{"key":{"m":1},"name":"m","global":true}]}`, `more than 1000 values`},
 		{`{"createIndexes":"c","indexes":[{"key":{"m":1},"name":"m"}]}`, `"ok":1.0`},
 		{fmt.Sprintf(modify, "m", true), `stays local`},
+		{`{"createIndexes":"c","indexes":[{"key":{"at":"hashed"},"name":"h"}]}`, `"ok":1.0`},
+		{fmt.Sprintf(modify, "h", true), `InvalidOptions`},
 		{`{"count":"c","query":{"m":{"x":1000}},"hint":"m"}`, `{"n":1,`},
 
 		{`{"count":"c","maxStalenessMS":600000}`, `{"n":3,`},

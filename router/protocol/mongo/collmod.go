@@ -98,9 +98,10 @@ func (c *call) modifyCollection(ctx context.Context, r *reply, d *api.Descriptor
 	}
 	err = c.modifySeries(ctx, d)
 	for i := 0; err == nil && i < len(changes); i++ {
-		err = c.alter(ctx, changes[i])
-		if change := &changes[i]; err == nil && change.Action == api.AlterGlobalIndex && change.Index.Spec.Global {
-			err = c.awaitGlobal(ctx, change.Name, change.Index.Spec.Name)
+		if changes[i].Action == api.AlterGlobalIndex {
+			err = c.setGlobal(ctx, &changes[i])
+		} else {
+			err = c.alter(ctx, changes[i])
 		}
 	}
 	if err == nil && c.hasValidatorOption() {
@@ -109,13 +110,25 @@ func (c *call) modifyCollection(ctx context.Context, r *reply, d *api.Descriptor
 	return err
 }
 
-// awaitGlobal returns when queries use the global entries of an index, as createIndexes waits for a build.
-func (c *call) awaitGlobal(ctx context.Context, collection, name string) error {
-	x, e := c.engine.AwaitIndex(ctx, collection, name)
-	if e == nil && !x.Spec.Global {
-		e = api.StaysLocal(collection, name)
+// setGlobal returns when queries use the global entries of an index, as createIndexes waits for a build.
+func (c *call) setGlobal(ctx context.Context, change *api.AlterRequest) error {
+	spec := &change.Index.Spec
+	_, e := c.engine.Alter(ctx, change)
+	if e == nil && spec.Global {
+		e = c.awaitGlobal(ctx, change.Name, spec.Name)
+	}
+	if e != nil && e.Code == api.CodeBadIndex {
+		return refuse(codeInvalidOptions, "%v", e)
 	}
 	return router.AsError(e)
+}
+
+func (c *call) awaitGlobal(ctx context.Context, collection, name string) *api.Error {
+	x, e := c.engine.AwaitIndex(ctx, collection, name)
+	if e == nil && !x.Spec.Global {
+		return api.StaysLocal(collection, name)
+	}
+	return e
 }
 
 // checkPolicy validates a change for a user who may make it. The others get the error of the change itself.
