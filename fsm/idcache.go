@@ -45,7 +45,7 @@ var allIDs = idRange{"", "\xff"}
 
 const (
 	// cachedIDBytes is the memory of an ID or a range, besides the strings.
-	cachedIDBytes = 48
+	cachedIDBytes = 72
 	// leastIDReserve is the memory by which the IDs of a small collection may grow.
 	leastIDReserve = 4 << 10
 )

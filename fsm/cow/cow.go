@@ -4,19 +4,14 @@
 // and a change copies only its path through a B-tree.
 package cow
 
-import (
-	"cmp"
-	"iter"
+import "iter"
 
-	"github.com/RaduBerinde/btreemap"
-)
-
-// degree keeps nodes small, because each change copies one node of every level.
-const degree = 8
+// Key is the type of a map's keys.
+type Key interface{ ~string | ~uint32 | ~uint64 }
 
 // Map is empty as a zero value. An assigned copy shares later changes, as that of a Go map does.
-type Map[K cmp.Ordered, V any] struct {
-	tree *btreemap.BTreeMap[K, V]
+type Map[K Key, V any] struct {
+	tree tree // nil: nothing was set
 }
 
 // Clone returns a map that can be changed while others read or clone m. Do not change m afterwards.
@@ -24,29 +19,28 @@ func (m Map[K, V]) Clone() Map[K, V] {
 	if m.tree == nil {
 		return m
 	}
-	header := *m.tree // the library's Clone writes to its receiver
-	return Map[K, V]{header.Clone()}
+	return Map[K, V]{m.tree.clone()}
 }
 
 // Set adds or replaces an entry.
 func (m *Map[K, V]) Set(key K, value V) {
 	if m.tree == nil {
-		m.tree = btreemap.New[K, V](degree, cmp.Compare[K])
+		m.tree = newTree()
 	}
-	m.tree.ReplaceOrInsert(key, value)
+	m.tree.set(loadKey(&key), value)
 }
 
 // Delete removes an entry if it exists.
 func (m *Map[K, V]) Delete(key K) {
-	if m.Has(key) { // otherwise the library copies a path in vain
-		m.tree.Delete(key)
+	if m.tree != nil {
+		m.tree.remove(loadKey(&key))
 	}
 }
 
 // Get returns the value of a key, or the zero value.
 func (m Map[K, V]) Get(key K) (value V) {
 	if m.tree != nil {
-		_, value, _ = m.tree.Get(key)
+		value, _ = m.tree.get(loadKey(&key)).(V)
 	}
 	return value
 }
@@ -54,13 +48,13 @@ func (m Map[K, V]) Get(key K) (value V) {
 // First returns the value of the smallest key, or the zero value.
 func (m Map[K, V]) First() (value V) {
 	if m.tree != nil {
-		_, value, _ = m.tree.Min()
+		value, _ = m.tree.first().(V)
 	}
 	return value
 }
 
 // Has reports whether the key exists.
-func (m Map[K, V]) Has(key K) bool { return m.tree != nil && m.tree.Has(key) }
+func (m Map[K, V]) Has(key K) bool { return m.tree != nil && m.tree.Has(loadKey(&key)) }
 
 // Len is the number of entries.
 func (m Map[K, V]) Len() int {
@@ -71,24 +65,25 @@ func (m Map[K, V]) Len() int {
 }
 
 // All yields the entries in ascending order.
-func (m Map[K, V]) All() iter.Seq2[K, V] { return m.ascend(btreemap.Min[K]()) }
+func (m Map[K, V]) All() iter.Seq2[K, V] { return entries[K, V](m.tree, treeKey{}, false) }
 
 // From yields the entries at or above a key, in ascending order.
-func (m Map[K, V]) From(key K) iter.Seq2[K, V] { return m.ascend(btreemap.GE(key)) }
-
-func (m Map[K, V]) ascend(start btreemap.LowerBound[K]) iter.Seq2[K, V] {
-	return func(yield func(K, V) bool) {
-		if m.tree != nil {
-			m.tree.AscendFunc(start, btreemap.Max[K](), yield)
-		}
-	}
-}
+func (m Map[K, V]) From(key K) iter.Seq2[K, V] { return entries[K, V](m.tree, loadKey(&key), false) }
 
 // Below yields the entries below a key, in descending order.
-func (m Map[K, V]) Below(key K) iter.Seq2[K, V] {
+func (m Map[K, V]) Below(key K) iter.Seq2[K, V] { return entries[K, V](m.tree, loadKey(&key), true) }
+
+//go:noinline
+func entries[K Key, V any](t tree, start treeKey, below bool) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
-		if m.tree != nil {
-			m.tree.DescendFunc(btreemap.LT(key), btreemap.Min[K](), yield)
+		if t == nil {
+			return
 		}
+		t.scan(start, below, func(k treeKey, v any) bool {
+			var key K
+			storeKey(&key, k)
+			value, _ := v.(V)
+			return yield(key, value)
+		})
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func keys(entries iter.Seq2[int, int]) (all []int) {
+func keys(entries iter.Seq2[uint32, int]) (all []uint32) {
 	for k := range entries {
 		all = append(all, k)
 	}
@@ -18,12 +18,12 @@ func keys(entries iter.Seq2[int, int]) (all []int) {
 // Every version keeps its entries, whatever happens to its clones.
 func TestVersions(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	versions, models := []Map[int, int]{{}}, []map[int]int{{}}
+	versions, models := []Map[uint32, int]{{}}, []map[uint32]int{{}}
 	for n := 1; n < 300; n++ {
 		from := max(0, n-1-rng.IntN(3))
 		m, model := versions[from].Clone(), maps.Clone(models[from])
 		for range 20 {
-			if k := rng.IntN(600); rng.IntN(3) == 0 {
+			if k := rng.Uint32N(600); rng.IntN(3) == 0 {
 				m.Delete(k)
 				delete(model, k)
 			} else {
@@ -34,7 +34,7 @@ func TestVersions(t *testing.T) {
 		versions, models = append(versions, m), append(models, model)
 	}
 	for n, m := range versions {
-		model, k := models[n], rng.IntN(600)
+		model, k := models[n], rng.Uint32N(600)
 		sorted := slices.Sorted(maps.Keys(model))
 		at, has := slices.BinarySearch(sorted, k)
 		below := keys(m.Below(k))

@@ -10,14 +10,14 @@ import (
 // Batch is a set of changes that becomes visible, and later durable, as one.
 type Batch struct {
 	e *Engine
-	b *pebble.Batch
+	b any // see batchOf
 	// committed has the changes after Commit. Pebble's batch gives up those that exceed half a memory table.
 	committed batchrepr.Reader
 }
 
 // NewBatch starts a batch of about this many bytes.
 func (e *Engine) NewBatch(sizeBytes int) *Batch {
-	return &Batch{e: e, b: e.db.NewBatchWithSize(sizeBytes)}
+	return &Batch{e: e, b: dbOf(e).NewBatchWithSize(sizeBytes)}
 }
 
 // SetDocument writes a version and returns the row's bytes as they stand in
@@ -25,7 +25,7 @@ func (e *Engine) NewBatch(sizeBytes int) *Batch {
 func (b *Batch) SetDocument(key []byte, r *Row) []byte {
 	var head [maxTombstone]byte
 	h := appendRowHeader(head[:0], r)
-	op := b.b.SetDeferred(len(key), len(h)+len(r.Body))
+	op := batchOf(b).SetDeferred(len(key), len(h)+len(r.Body))
 	copy(op.Key, key)
 	copy(op.Value, h)
 	copy(op.Value[len(h):], r.Body)
@@ -37,23 +37,23 @@ func (b *Batch) SetDocument(key []byte, r *Row) []byte {
 
 // SetJoined writes a row whose value is two parts.
 func (b *Batch) SetJoined(key, head, rest []byte) error {
-	op := b.b.SetDeferred(len(key), len(head)+len(rest))
+	op := batchOf(b).SetDeferred(len(key), len(head)+len(rest))
 	copy(op.Key, key)
 	copy(op.Value[copy(op.Value, head):], rest)
 	return op.Finish()
 }
 
 // Set writes a row.
-func (b *Batch) Set(key, value []byte) error { return b.b.Set(key, value, nil) }
+func (b *Batch) Set(key, value []byte) error { return batchOf(b).Set(key, value, nil) }
 
 // Delete removes a row.
-func (b *Batch) Delete(key []byte) error { return b.b.Delete(key, nil) }
+func (b *Batch) Delete(key []byte) error { return batchOf(b).Delete(key, nil) }
 
 // DeleteRange removes everything in [start, end).
-func (b *Batch) DeleteRange(start, end []byte) error { return b.b.DeleteRange(start, end, nil) }
+func (b *Batch) DeleteRange(start, end []byte) error { return batchOf(b).DeleteRange(start, end, nil) }
 
 // Len is the batch's size in bytes.
-func (b *Batch) Len() int { return b.b.Len() }
+func (b *Batch) Len() int { return batchOf(b).Len() }
 
 // Commit applies the batch. Freed is how much, about, was removed in ranges: once
 // it has come to reclaimBytes the engine starts on giving the space back.
@@ -62,13 +62,13 @@ func (b *Batch) Commit(freed uint64) error {
 		return err
 	}
 	defer b.e.release()
-	rows := uint64(b.b.Count())
-	b.committed = b.b.Reader()
-	if err := b.b.Commit(pebble.NoSync); err != nil {
+	rows := uint64(batchOf(b).Count())
+	b.committed = batchOf(b).Reader()
+	if err := batchOf(b).Commit(pebble.NoSync); err != nil {
 		return err
 	}
 	if mutant.On(mutant.MoveLargeBatchLost) {
-		b.committed = b.b.Reader()
+		b.committed = batchOf(b).Reader()
 	}
 	b.e.rows.Add(rows)
 	if freed > 0 && b.e.freed.Add(freed) >= reclaimBytes {
@@ -78,4 +78,4 @@ func (b *Batch) Commit(freed uint64) error {
 }
 
 // Close frees the batch, committed or not.
-func (b *Batch) Close() error { return b.b.Close() }
+func (b *Batch) Close() error { return batchOf(b).Close() }

@@ -102,8 +102,8 @@ func (o EngineOptions) withDefaults() EngineOptions {
 type Engine struct {
 	dir  string
 	opts EngineOptions
-	db   *pebble.DB
-	po   *pebble.Options // for writing tables to ingest
+	db   any // see dbOf
+	po   any // see optionsOf; for writing tables to ingest
 
 	fatal sync.Once
 	// broken is closed by the first fatal error.
@@ -155,19 +155,19 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	e.columns = &ColumnMemory{most: e.opts.NewestBytes / 4, all: map[ColumnKey]*keptColumn{}}
 	e.ids = &ResidentMemory{most: e.opts.NewestBytes / 4, all: map[*Residence]func(){}}
 	e.resident = &ResidentMemory{most: 2 * e.opts.NewestBytes, all: map[*Residence]func(){}}
-	e.po = e.pebbleOptions()
+	e.po = pebbleOptions(e)
 	values, err := e.valueFiles()
 	if err == nil {
 		err = e.removeLogs()
 	}
 	if err == nil {
-		e.db, err = pebble.Open(dir, e.po)
+		e.db, err = pebble.Open(dir, optionsOf(e))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("state engine in %s: %w", dir, err)
 	}
 	if err := e.checkValues(values); err != nil {
-		return nil, errors.Join(fmt.Errorf("state engine in %s: %w", dir, err), e.db.Close())
+		return nil, errors.Join(fmt.Errorf("state engine in %s: %w", dir, err), dbOf(e).Close())
 	}
 	e.opened.Store(true)
 	return e, nil
@@ -196,7 +196,7 @@ func (e *Engine) valueFiles() (map[string]uint64, error) {
 // checkValues misses files of bodies: Pebble 2.1.7 checks its tables when it
 // opens, and panics at the first read of a body that is gone.
 func (e *Engine) checkValues(files map[string]uint64) error {
-	m := e.db.Metrics().BlobFiles
+	m := dbOf(e).Metrics().BlobFiles
 	n, bytes := sum(files)
 	if n < m.LiveCount || bytes < m.LiveSize { // a compaction may have made files already
 		now, err := e.valueFiles()
@@ -237,7 +237,7 @@ func (e *Engine) removeLogs() error {
 	return nil
 }
 
-func (e *Engine) pebbleOptions() *pebble.Options {
+func pebbleOptions(e *Engine) *pebble.Options {
 	po := &pebble.Options{
 		FS:                 pacedFS{vfs.Ordered(e.opts.FS), e},
 		Comparer:           comparer,
@@ -328,7 +328,7 @@ func (e *Engine) Close() error {
 		}
 	}
 	e.closed, e.over = true, true
-	return errors.Join(err, e.db.Close())
+	return errors.Join(err, dbOf(e).Close())
 }
 
 var errBroken = errors.New("a fatal error came first")
@@ -336,7 +336,7 @@ var errBroken = errors.New("a fatal error came first")
 // lastFlush is a flush that a broken disk ends: the engine itself tries again
 // and again, at once and for ever.
 func (e *Engine) lastFlush() error {
-	flushed, err := e.db.AsyncFlush()
+	flushed, err := dbOf(e).AsyncFlush()
 	if err != nil {
 		return err
 	}
@@ -390,14 +390,14 @@ func (e *Engine) Flush() error {
 		return e.flushErr
 	}
 	e.flushes.Add(1)
-	e.flushErr = e.db.Flush()
+	e.flushErr = dbOf(e).Flush()
 	return e.flushErr
 }
 
 // flushSoon starts a flush and does not wait for it.
 func (e *Engine) flushSoon() error {
 	e.freed.Store(0)
-	_, err := e.db.AsyncFlush()
+	_, err := dbOf(e).AsyncFlush()
 	return err
 }
 
@@ -429,7 +429,7 @@ func (e *Engine) Metrics() (EngineMetrics, error) {
 		return EngineMetrics{}, err
 	}
 	defer e.release()
-	m := e.db.Metrics()
+	m := dbOf(e).Metrics()
 	total := m.Total()
 	return EngineMetrics{
 		// Of the files of bodies Pebble 2.1.7 counts there only what came and went
@@ -461,7 +461,7 @@ func (e *Engine) Check() error {
 		return err
 	}
 	defer e.release()
-	return e.db.CheckLevels(nil)
+	return dbOf(e).CheckLevels(nil)
 }
 
 // replace swaps a group's span for the tables at paths, in one durable step.
@@ -472,7 +472,7 @@ func (e *Engine) replace(g placement.GroupID, paths []string) error {
 	defer e.release()
 	defer e.pacer.hurry()()
 	start, end := GroupSpan(g)
-	_, err := e.db.IngestAndExcise(context.Background(), paths, nil, nil, pebble.KeyRange{Start: start, End: end})
+	_, err := dbOf(e).IngestAndExcise(context.Background(), paths, nil, nil, pebble.KeyRange{Start: start, End: end})
 	return err
 }
 
@@ -484,7 +484,7 @@ func (e *Engine) RemoveGroup(g placement.GroupID) error {
 		return err
 	}
 	defer e.pacer.hurry()()
-	err := e.db.Flush()
+	err := dbOf(e).Flush()
 	if e.release(); err != nil {
 		return err
 	}

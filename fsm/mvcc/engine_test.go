@@ -34,7 +34,7 @@ func TestCloseOnBrokenDisk(t *testing.T) {
 		if err := e.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		b := e.db.NewBatch()
+		b := dbOf(e).NewBatch()
 		if err := errors.Join(b.Set([]byte("\x00\x00\x00\x01k"), nil, nil), b.Commit(pebble.NoSync)); err != nil {
 			t.Fatal(err)
 		}
@@ -116,7 +116,7 @@ func TestDiskBytes(t *testing.T) {
 		look()
 		if life == 2 {
 			start, end := GroupSpan(1)
-			if err := e.db.Excise(t.Context(), pebble.KeyRange{Start: start, End: end}); err != nil {
+			if err := dbOf(e).Excise(t.Context(), pebble.KeyRange{Start: start, End: end}); err != nil {
 				t.Fatal(err)
 			}
 			fill(t, e, 2, 500, 2, 4<<10, 9)

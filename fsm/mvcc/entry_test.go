@@ -122,7 +122,7 @@ func TestEntriesBackward(t *testing.T) {
 		for ; more; more, err = c.Next() {
 			found = append(found, fmt.Sprint(c.Entry.Key, c.Entry.ID(), c.Entry.Time, c.Entry.Stored))
 		}
-		stats := c.it.Stats()
+		stats := iteratorOf(c.it).Stats()
 		if err := errors.Join(err, c.Close()); err != nil {
 			t.Fatal(err)
 		}

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -50,7 +48,7 @@ type EntryCursor struct {
 	Entry Entry
 
 	r            *Reader
-	it           *pebble.Iterator
+	it           iterator
 	at           hlc.Timestamp
 	reverse      bool
 	lower, upper []byte

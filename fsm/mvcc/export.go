@@ -51,7 +51,7 @@ type Export struct {
 // passes: unlike a snapshot of the engine it is not disturbed when the group's
 // span is replaced meanwhile.
 func (e *Engine) NewExport(g placement.GroupID) (*Export, error) {
-	r, err := e.newReader(g, &pebble.IterOptions{})
+	r, err := newReader(e, g, &pebble.IterOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (x *Export) Size() (int64, error) {
 	}
 	size, frame := int64(streamHeader), 0
 	for ok := x.r.it.First(); ok; ok = x.r.it.Next() {
-		v := x.r.it.LazyValue()
+		v := iteratorOf(x.r.it).LazyValue()
 		n := rowLen(len(x.r.it.Key())-groupBytes, v.Len())
 		if frame > 0 && frame+n > framePayload {
 			size += int64(frameOverhead + frame)

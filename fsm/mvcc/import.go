@@ -100,10 +100,10 @@ type Importer struct {
 	last    []byte // key
 	err     error
 
-	table  *sstable.Writer // the open table, or nil
-	size   int             // bytes put into it
-	full   int             // the size at which it is closed
-	tables int             // tables begun
+	table  tableWriter // the open table, or nil
+	size   int         // bytes put into it
+	full   int         // the size at which it is closed
+	tables int         // tables begun
 }
 
 // NewImporter starts an import of a group's rows in dir, which it empties.
@@ -253,7 +253,7 @@ func (i *Importer) add(key, value []byte) error {
 		}
 		i.tables++
 		i.size = 0
-		i.table = sstable.NewWriter(objstorageprovider.NewFileWritable(f), i.e.po.MakeWriterOptions(0, engineFormat.MaxTableFormat()))
+		i.table = sstable.NewWriter(objstorageprovider.NewFileWritable(f), optionsOf(i.e).MakeWriterOptions(0, engineFormat.MaxTableFormat()))
 	}
 	if err := i.table.Set(key, value); err != nil {
 		return err

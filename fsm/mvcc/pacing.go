@@ -53,7 +53,7 @@ func (fs pacedFS) Create(name string, category vfs.WriteCategory) (vfs.File, err
 	if err != nil || !isBackground(category) || !fs.e.opened.Load() || !fs.e.pacer.mayRest() {
 		return f, err
 	}
-	if fs.e.db.Metrics().Levels[0].Sublevels > calmSublevels {
+	if dbOf(fs.e).Metrics().Levels[0].Sublevels > calmSublevels {
 		return f, nil
 	}
 	return &pacedFile{File: f, pacer: &fs.e.pacer, rested: time.Now()}, nil

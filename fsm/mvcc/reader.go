@@ -20,7 +20,7 @@ import (
 // next call.
 type Reader struct {
 	e    *Engine
-	it   *pebble.Iterator
+	it   iterator
 	key  []byte // scratch
 	span [2 * groupBytes]byte
 
@@ -36,11 +36,11 @@ var readers = sync.Pool{New: func() any { return new(Reader) }}
 // NewReader reads everything of a group. The filters of the lowest level are
 // used only if most looked-up keys are expected to be absent or new.
 func (e *Engine) NewReader(g placement.GroupID, expectAbsent bool) (*Reader, error) {
-	return e.newReader(g, &pebble.IterOptions{UseL6Filters: expectAbsent})
+	return newReader(e, g, &pebble.IterOptions{UseL6Filters: expectAbsent})
 }
 
 // newReader reads the group's span with these options.
-func (e *Engine) newReader(g placement.GroupID, o *pebble.IterOptions) (*Reader, error) {
+func newReader(e *Engine, g placement.GroupID, o *pebble.IterOptions) (*Reader, error) {
 	if err := e.acquire(); err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (e *Engine) newReader(g placement.GroupID, o *pebble.IterOptions) (*Reader,
 	binary.BigEndian.PutUint32(r.span[:], uint32(g))
 	binary.BigEndian.PutUint32(r.span[groupBytes:], uint32(g)+1)
 	o.LowerBound, o.UpperBound = r.span[:groupBytes], r.span[groupBytes:]
-	it, err := e.db.NewIter(o)
+	it, err := dbOf(e).NewIter(o)
 	if err != nil {
 		e.release()
 		return nil, err
@@ -257,7 +257,7 @@ func (r *Reader) EachVersion(start, end []byte, fn func(Version) (more bool, err
 // row decodes the version that the iterator is at.
 func (r *Reader) row() (Row, error) { return rowAt(r.it) }
 
-func rowAt(it *pebble.Iterator) (Row, error) {
+func rowAt(it iterator) (Row, error) {
 	v, err := it.ValueAndErr()
 	if err != nil {
 		return Row{}, err
@@ -272,8 +272,8 @@ func rowAt(it *pebble.Iterator) (Row, error) {
 
 // tombstoneAt decodes the version that the iterator is at if it is a tombstone; else the row is empty. Tombstones are
 // short. The bodies of others may lie in files of their own, and are not read.
-func tombstoneAt(it *pebble.Iterator) (Row, error) {
-	if v := it.LazyValue(); v.Len() > maxTombstone {
+func tombstoneAt(it iterator) (Row, error) {
+	if v := iteratorOf(it).LazyValue(); v.Len() > maxTombstone {
 		return Row{}, nil
 	}
 	row, err := rowAt(it)
@@ -285,5 +285,5 @@ func tombstoneAt(it *pebble.Iterator) (Row, error) {
 
 // DurableReader reads what would be found after a crash now.
 func (e *Engine) DurableReader(g placement.GroupID) (*Reader, error) {
-	return e.newReader(g, &pebble.IterOptions{OnlyReadGuaranteedDurable: true})
+	return newReader(e, g, &pebble.IterOptions{OnlyReadGuaranteedDurable: true})
 }

@@ -54,7 +54,7 @@ func (e *Engine) rewrite(ctx context.Context, spanBytes float64, rest func(time.
 	defer e.pacer.hurry()()
 	e.rewriting.Store(true)
 	defer e.rewriting.Store(false)
-	if err := e.db.Flush(); err != nil {
+	if err := dbOf(e).Flush(); err != nil {
 		return err
 	}
 	newest, err := e.newestFile("")
@@ -86,14 +86,14 @@ func (e *Engine) rewrite(ctx context.Context, spanBytes float64, rest func(time.
 
 // rewriteBounds divides the key space, so that a compaction reads about spanBytes.
 func (e *Engine) rewriteBounds(spanBytes float64) ([][]byte, error) {
-	levels, err := e.db.SSTables()
+	levels, err := dbOf(e).SSTables()
 	if err != nil {
 		return nil, err
 	}
 	tables := slices.Concat(levels...)
 	slices.SortFunc(tables, func(a, b pebble.SSTableInfo) int { return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey) })
 	// Most bytes are in value files, of which a table's size says nothing.
-	m := e.db.Metrics()
+	m := dbOf(e).Metrics()
 	perTableByte := 1 + float64(m.BlobFiles.LiveSize)/float64(max(m.Total().TablesSize, 1))
 	bounds, size := [][]byte{{0}}, 0.0
 	for _, t := range tables {
@@ -112,13 +112,13 @@ func (e *Engine) rewriteBounds(spanBytes float64) ([][]byte, error) {
 // all, and removes nothing, because rows are not range keys.
 func (e *Engine) rewriteSpan(ctx context.Context, start, end []byte, newest uint64) error {
 	for ctx.Err() == nil {
-		if err := e.db.RangeKeyDelete(start, end, pebble.NoSync); err != nil {
+		if err := dbOf(e).RangeKeyDelete(start, end, pebble.NoSync); err != nil {
 			return err
 		}
-		if err := e.db.Compact(ctx, start, end, false); err != nil {
+		if err := dbOf(e).Compact(ctx, start, end, false); err != nil {
 			return err
 		}
-		levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(start, end))
+		levels, err := dbOf(e).SSTables(pebble.WithKeyRangeFilter(start, end))
 		if err != nil {
 			return err
 		}
@@ -157,7 +157,7 @@ func (e *Engine) replaceManifests(ctx context.Context) error {
 			if err := e.removeManifests(present); err != nil {
 				return err
 			}
-			return e.db.Excise(ctx, pebble.KeyRange{Start: fillerStart, End: fillerEnd})
+			return dbOf(e).Excise(ctx, pebble.KeyRange{Start: fillerStart, End: fillerEnd})
 		}
 		key := fillerStart
 		if padded < 4 { // the manifest stores the key twice
@@ -198,11 +198,11 @@ func (e *Engine) ingestFiller(ctx context.Context, key []byte) error {
 	if err != nil {
 		return err
 	}
-	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), e.po.MakeWriterOptions(0, engineFormat.MaxTableFormat()))
+	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), optionsOf(e).MakeWriterOptions(0, engineFormat.MaxTableFormat()))
 	if err := errors.Join(w.Set(key, nil), w.Close()); err != nil {
 		return err
 	}
-	_, err = e.db.IngestAndExcise(ctx, []string{path}, nil, nil, pebble.KeyRange{Start: fillerStart, End: fillerEnd})
+	_, err = dbOf(e).IngestAndExcise(ctx, []string{path}, nil, nil, pebble.KeyRange{Start: fillerStart, End: fillerEnd})
 	return err
 }
 
@@ -235,7 +235,7 @@ func (e *Engine) rewriteOptions() error {
 // awaitDeletions returns when the files that compactions have replaced are durably deleted.
 func (e *Engine) awaitDeletions(ctx context.Context) error {
 	for {
-		m := e.db.Metrics()
+		m := dbOf(e).Metrics()
 		if m.Table.ZombieCount == 0 && m.Table.ObsoleteCount == 0 && m.BlobFiles.ObsoleteCount == 0 {
 			return vfs.SyncDir(e.opts.FS, e.dir)
 		}

@@ -51,14 +51,14 @@ func TestRewrite(t *testing.T) {
 	must(err)
 	id, body := rand.Text(), rand.Text()
 	key := AppendTime(AppendDocument(nil, 9, 1, 1, id), 5)
-	must(e.db.Set(key, fmt.Appendf(nil, "%s%300s", body, ""), pebble.NoSync))
+	must(dbOf(e).Set(key, fmt.Appendf(nil, "%s%300s", body, ""), pebble.NoSync))
 	for _, g := range []placement.GroupID{1, 2} { // the table of group 1 is overlapped by nothing later
 		fill(t, e, g, 200, 2, 600, 1)
-		must(e.db.Compact(t.Context(), []byte{0}, fillerEnd, false))
+		must(dbOf(e).Compact(t.Context(), []byte{0}, fillerEnd, false))
 	}
 	reader, err := e.NewReader(9, false)
 	must(err)
-	must(e.db.Delete(key, pebble.NoSync), e.Flush())
+	must(dbOf(e).Delete(key, pebble.NoSync), e.Flush())
 	if got := kindsWith(t, disk, id) + ", " + kindsWith(t, disk, body); got != "MANIFEST sst, blob" {
 		t.Fatalf("before the rewrite the row is in: %s", got)
 	}
@@ -100,7 +100,7 @@ func TestRewriteUnderLoad(t *testing.T) {
 	for g := range placement.GroupID(groups) {
 		fill(t, e, g, 150, 2, 600, 1)
 		start, end := GroupSpan(g)
-		if err := e.db.Compact(t.Context(), start, end, false); err != nil {
+		if err := dbOf(e).Compact(t.Context(), start, end, false); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -120,7 +120,7 @@ func TestRewriteUnderLoad(t *testing.T) {
 }
 
 func countRows(t *testing.T, e *Engine) (n int) {
-	it, err := e.db.NewIter(nil)
+	it, err := dbOf(e).NewIter(nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -51,7 +51,7 @@ func (s *Scan) span(p placement.PartitionID) (lower, upper []byte) {
 // reads the same state as the reader's.
 type lane struct {
 	r            *Reader
-	it           *pebble.Iterator
+	it           iterator
 	lower, upper []byte
 	at           hlc.Timestamp
 	doc          []byte // the document's key
@@ -61,7 +61,7 @@ type lane struct {
 	deleted      deletedRun
 }
 
-func (r *Reader) iterator() (*pebble.Iterator, error) { return r.it.Clone(pebble.CloneOptions{}) }
+func (r *Reader) iterator() (iterator, error) { return iteratorOf(r.it).Clone(pebble.CloneOptions{}) }
 
 // open stands before a partition's documents; next goes to the first one.
 func (l *lane) open(s *Scan, p placement.PartitionID) {

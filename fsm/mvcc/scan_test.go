@@ -101,7 +101,7 @@ func TestScanReadsAhead(t *testing.T) {
 	for q.open(scan, 0); !q.ended && err == nil; {
 		err = q.fill(false, readAheadBytes/partitions)
 	}
-	if seeks := r.it.Stats().ForwardSeekCount[0]; err != nil || q.filled != 32 || seeks > 7 {
+	if seeks := iteratorOf(r.it).Stats().ForwardSeekCount[0]; err != nil || q.filled != 32 || seeks > 7 {
 		t.Errorf("%d seeks for %d documents, %v", seeks, q.filled, err)
 	}
 	if err := r.Close(); err != nil {

@@ -48,7 +48,7 @@ func (r *Reader) Younger(start, end []byte, at hlc.Timestamp) (key []byte, err e
 		return key, r.it.Error()
 	}
 	young := [2]pebble.BlockPropertyFilter{sstable.NewBlockIntervalFilter(timesProperty, uint64(at)+1, math.MaxUint64, nil)}
-	it, err := r.it.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: rest, UpperBound: end, PointKeyFilters: young[:1]}})
+	it, err := iteratorOf(r.it).Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: rest, UpperBound: end, PointKeyFilters: young[:1]}})
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func (r *Reader) Younger(start, end []byte, at hlc.Timestamp) (key []byte, err e
 }
 
 // younger looks at so many keys at most. rest is the next one then.
-func (r *Reader) younger(it *pebble.Iterator, start, end []byte, at hlc.Timestamp, most int) (key, rest []byte) {
+func (r *Reader) younger(it iterator, start, end []byte, at hlc.Timestamp, most int) (key, rest []byte) {
 	for ok := it.SeekGE(start); ok && bytes.Compare(it.Key(), end) < 0; ok = it.NextPrefix() {
 		k := it.Key()
 		if most--; most < 0 {
@@ -75,7 +75,7 @@ func (r *Reader) younger(it *pebble.Iterator, start, end []byte, at hlc.Timestam
 // a time, in order. all is false if there are more than limit.
 func (r *Reader) AllYounger(start, end []byte, at hlc.Timestamp, limit int) (entries [][]byte, all bool, err error) {
 	young := [2]pebble.BlockPropertyFilter{sstable.NewBlockIntervalFilter(timesProperty, uint64(at)+1, math.MaxUint64, nil)}
-	it, err := r.it.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: start, UpperBound: end, PointKeyFilters: young[:1]}})
+	it, err := iteratorOf(r.it).Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: start, UpperBound: end, PointKeyFilters: young[:1]}})
 	if err != nil {
 		return nil, false, err
 	}
