@@ -73,8 +73,8 @@ class Cluster(ABC):
             self._stack.callback(server.kill)
             self._servers.append(server)
 
-    def _connect(self, addresses: list[str], options: str = "") -> MongoClient[Document]:
-        self.url = f"mongodb://{','.join(addresses)}/?w=majority{options}"
+    def _connect(self, addresses: list[str], options: str = "", w: str = "majority") -> MongoClient[Document]:
+        self.url = f"mongodb://{','.join(addresses)}/?w={w}{options}"
         return self._stack.enter_context(MongoClient(self.url))
 
     def _addresses(self, base_port: int) -> list[str]:
@@ -109,7 +109,8 @@ class MongoDB(Cluster):
         self._launch([self.PORT + node for node in self.nodes], self._command)
         addresses = self._addresses(self.PORT)
         if len(addresses) == 1:
-            self.client = self._connect(addresses, "&journal=true")
+            # With w=majority, a standalone server responds before it has synced its journal.
+            self.client = self._connect(addresses, "&journal=true", w="1")
             self._retry(lambda: self.client.admin.command("ping"))
             return
         first = self._connect(addresses[:1], "&directConnection=true&serverSelectionTimeoutMS=1000")
