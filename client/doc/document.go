@@ -267,12 +267,12 @@ func AppendForeign(dst []byte, id string, body Raw) Raw {
 		head, n, body = 0, 0, nil
 	}
 	dst = slices.Grow(dst, len(body)+len(id)+32)
-	dst = appendIDValue(AppendString(AppendMapHead(dst, n+1), FieldID), id)
+	dst = AppendIDValue(AppendString(AppendMapHead(dst, n+1), FieldID), id)
 	return append(dst, body[head:]...)
 }
 
-// appendIDValue appends the value of an ID. It allocates nothing for a string, an object ID or a number.
-func appendIDValue(dst []byte, id string) []byte {
+// AppendIDValue appends the value of a valid ID. It allocates nothing for a string, an object ID or a number.
+func AppendIDValue(dst []byte, id string) []byte {
 	switch {
 	case !IsTypedID(id):
 		return AppendString(dst, id)

@@ -3,6 +3,7 @@ package doc
 import (
 	"encoding/binary"
 	"math"
+	"math/bits"
 	"unicode/utf8"
 )
 
@@ -131,18 +132,16 @@ func appendNumber(dst []byte, negative bool, u uint64, f float64, rest decimal) 
 	} else {
 		binary.BigEndian.PutUint64(p[:], math.Float64bits(f))
 	}
+	used := 10
 	if rest != (decimal{}) {
+		used = numberBytes
 		rest.hi &^= decimalSign
 		appendExactDecimal(p[10:10], rest)
 	}
-	last := numberBytes*8 - 1 // of the bits that are 1
-	for last >= 0 && p[last/8]>>(7-last%8)&1 == 0 {
-		if last%8 == 7 && p[last/8] == 0 {
-			last -= 8
-		} else {
-			last--
-		}
+	for used > 1 && p[used-1] == 0 {
+		used--
 	}
+	last := 8*used - 1 - bits.TrailingZeros8(p[used-1]) // of the bits that are 1
 	start := len(dst)
 	for bit := 0; ; bit += 7 {
 		chunk := uint16(p[bit/8]) << 8

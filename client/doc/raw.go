@@ -194,75 +194,60 @@ func scan(b []byte, i int) (kind Kind, head, n int) {
 	}
 	rest := len(b) - i
 	c := b[i]
-	switch {
-	case c < fixMap || c >= 0xe0:
-		return KindInt, 1, 0
-	case c < fixArray:
-		return KindMap, 1, int(c & 0x0f)
-	case c < fixStr:
-		return KindArray, 1, int(c & 0x0f)
-	case c < tagNull:
-		kind, head, n = KindString, 1, int(c&0x1f)
-	default:
-		var lengthBytes int
-		switch c {
-		case tagNull:
-			return KindNull, 1, 0
-		case tagFalse, tagTrue:
-			return KindBool, 1, 0
-		case tagBin8, tagBin16, tagBin32:
-			kind, lengthBytes = KindBytes, 1<<(c-tagBin8)
-		case tagExt8, tagExt16, tagExt32:
-			kind, lengthBytes = kindExt, 1<<(c-tagExt8)
-		case tagFloat32, tagFloat64:
-			kind, head, n = KindFloat, 1, 4<<(c-tagFloat32)
-		case tagUint8, tagUint16, tagUint32, tagUint64:
-			kind, head, n = KindInt, 1, 1<<(c-tagUint8)
-		case tagInt8, tagInt16, tagInt32, tagInt64:
-			kind, head, n = KindInt, 1, 1<<(c-tagInt8)
-		case tagFixExt1, tagFixExt1 + 1, tagFixExt1 + 2, tagFixExt1 + 3, tagFixExt1 + 4:
-			kind, head, n = kindExt, 1, 1<<(c-tagFixExt1)
-		case tagStr8, tagStr16, tagStr32:
-			kind, lengthBytes = KindString, 1<<(c-tagStr8)
-		case tagArray16, tagArray32:
-			kind, lengthBytes = KindArray, 2<<(c-tagArray16)
-		case tagMap16, tagMap32:
-			kind, lengthBytes = KindMap, 2<<(c-tagMap16)
-		default: // c1 is not used
+	if t := &tags[c]; t.size != 0 && t.kind != kindExt {
+		if int(t.size) > rest {
 			return KindInvalid, 0, 0
 		}
-		if lengthBytes > 0 {
-			head = 1 + lengthBytes
-			if rest < head {
-				return KindInvalid, 0, 0
-			}
-			switch lengthBytes {
-			case 1:
-				n = int(b[i+1])
-			case 2:
-				n = int(binary.BigEndian.Uint16(b[i+1:]))
-			default:
-				n = int(binary.BigEndian.Uint32(b[i+1:]))
-			}
+		return t.kind, 1, int(t.n)
+	}
+	var lengthBytes int
+	switch c {
+	case tagBin8, tagBin16, tagBin32:
+		kind, lengthBytes = KindBytes, 1<<(c-tagBin8)
+	case tagExt8, tagExt16, tagExt32:
+		kind, lengthBytes = kindExt, 1<<(c-tagExt8)
+	case tagFixExt1, tagFixExt1 + 1, tagFixExt1 + 2, tagFixExt1 + 3, tagFixExt1 + 4:
+		kind, head, n = kindExt, 1, 1<<(c-tagFixExt1)
+	case tagStr8, tagStr16, tagStr32:
+		kind, lengthBytes = KindString, 1<<(c-tagStr8)
+	case tagArray16, tagArray32:
+		kind, lengthBytes = KindArray, 2<<(c-tagArray16)
+	case tagMap16, tagMap32:
+		kind, lengthBytes = KindMap, 2<<(c-tagMap16)
+	default: // c1 is not used
+		return KindInvalid, 0, 0
+	}
+	if lengthBytes > 0 {
+		head = 1 + lengthBytes
+		if rest < head {
+			return KindInvalid, 0, 0
 		}
-		switch kind {
-		case KindArray:
-			if n > rest-head {
-				return KindInvalid, 0, 0
-			}
-			return kind, head, n
-		case KindMap:
-			if n > (rest-head)/2 {
-				return KindInvalid, 0, 0
-			}
-			return kind, head, n
-		case kindExt:
-			if rest <= head {
-				return KindInvalid, 0, 0
-			}
-			head++
-			kind = extKind(b[i+head-1:], n)
+		switch lengthBytes {
+		case 1:
+			n = int(b[i+1])
+		case 2:
+			n = int(binary.BigEndian.Uint16(b[i+1:]))
+		default:
+			n = int(binary.BigEndian.Uint32(b[i+1:]))
 		}
+	}
+	switch kind {
+	case KindArray:
+		if n > rest-head {
+			return KindInvalid, 0, 0
+		}
+		return kind, head, n
+	case KindMap:
+		if n > (rest-head)/2 {
+			return KindInvalid, 0, 0
+		}
+		return kind, head, n
+	case kindExt:
+		if rest <= head {
+			return KindInvalid, 0, 0
+		}
+		head++
+		kind = extKind(b[i+head-1:], n)
 	}
 	if n > rest-head {
 		return KindInvalid, 0, 0
@@ -270,21 +255,38 @@ func scan(b []byte, i int) (kind Kind, head, n int) {
 	return kind, head, n
 }
 
-// short is how many bytes a value has, by its first one: small numbers and strings, and what has
-// one size. 0: the first byte does not tell.
-var short = func() (all [256]uint8) {
-	for c := range all {
-		switch {
-		case c < fixMap || c >= 0xe0 || c == tagNull || c == tagFalse || c == tagTrue:
-			all[c] = 1
-		case c >= fixStr && c < tagNull:
-			all[c] = uint8(1 + c - fixStr)
+// tagInfo is what the first byte says about a value. A table of them saves the branches that mixed types mispredict.
+type tagInfo struct {
+	kind     Kind
+	size     uint8 // in bytes, without the children; 0: a length follows the first byte
+	n        uint8 // as scan returns it
+	children uint8 // the elements of an array, or the names and values of a map
+}
+
+var tags = func() (all [256]tagInfo) {
+	scalar := func(kind Kind, payload uint8) tagInfo { return tagInfo{kind: kind, size: 1 + payload, n: payload} }
+	for i := range all {
+		switch c := uint8(i); {
+		case c < fixMap || c >= 0xe0:
+			all[c] = scalar(KindInt, 0)
+		case c < fixArray:
+			all[c] = tagInfo{kind: KindMap, size: 1, n: c - fixMap, children: 2 * (c - fixMap)}
+		case c < fixStr:
+			all[c] = tagInfo{kind: KindArray, size: 1, n: c - fixArray, children: c - fixArray}
+		case c < tagNull:
+			all[c] = scalar(KindString, c-fixStr)
+		case c == tagNull:
+			all[c] = scalar(KindNull, 0)
+		case c == tagFalse || c == tagTrue:
+			all[c] = scalar(KindBool, 0)
 		case c == tagFloat32 || c == tagFloat64:
-			all[c] = uint8(1 + 4<<(c-tagFloat32))
+			all[c] = scalar(KindFloat, 4<<(c-tagFloat32))
 		case c >= tagUint8 && c <= tagUint64:
-			all[c] = uint8(1 + 1<<(c-tagUint8))
+			all[c] = scalar(KindInt, 1<<(c-tagUint8))
 		case c >= tagInt8 && c <= tagInt64:
-			all[c] = uint8(1 + 1<<(c-tagInt8))
+			all[c] = scalar(KindInt, 1<<(c-tagInt8))
+		case c >= tagFixExt1 && c < tagStr8:
+			all[c] = scalar(kindExt, 1+1<<(c-tagFixExt1))
 		}
 	}
 	return all
@@ -294,14 +296,16 @@ var short = func() (all [256]uint8) {
 func skip(b []byte, i int) int {
 	pending := 1
 	for pending > 0 {
-		if uint(i) < uint(len(b)) {
-			if n := int(short[b[i]]); n != 0 && n <= len(b)-i {
-				i += n
-				if pending--; pending > len(b)-i {
-					return -1
-				}
-				continue
+		if uint(i) >= uint(len(b)) {
+			return -1
+		}
+		if t := &tags[b[i]]; t.size != 0 {
+			i += int(t.size)
+			pending += int(t.children) - 1
+			if pending > len(b)-i {
+				return -1
 			}
+			continue
 		}
 		kind, head, n := scan(b, i)
 		switch kind {
@@ -426,7 +430,7 @@ func (r Raw) IntOf() (v int64, bits int) {
 	switch c := r[0]; {
 	case c < fixMap || c >= 0xe0:
 		return int64(int8(c)), 32
-	case c >= tagUint8 && c <= tagInt64 && len(r) >= int(short[c]):
+	case c >= tagUint8 && c <= tagInt64 && len(r) >= int(tags[c].size):
 		v, ok = intAt(r, 0)
 	}
 	switch {

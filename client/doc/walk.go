@@ -12,10 +12,12 @@ package doc
 //		}
 //	}
 type Walker struct {
-	b      []byte
-	at     int
-	stack  []walkFrame // what is open; the last is the innermost
-	inline [16]walkFrame
+	b     []byte
+	at    int
+	depth int // how many maps and arrays are open
+	// They are in inline and then in deep. A slice of inline would move the walker to the heap.
+	inline [8]walkFrame
+	deep   []walkFrame
 
 	kind  Kind
 	name  []byte
@@ -36,19 +38,19 @@ func (r Raw) Walk() *Walker { return &Walker{b: r} }
 // Next moves on and says whether there is more.
 func (w *Walker) Next() bool {
 	w.ended, w.name, w.value = false, nil, nil
-	if w.begun && len(w.stack) == 0 {
+	if w.begun && w.depth == 0 {
 		return false
 	}
 	if !w.begun {
-		w.begun, w.stack = true, w.inline[:0]
+		w.begun = true
 	} else {
-		f := &w.stack[len(w.stack)-1]
+		f := w.innermost()
 		if f.left == 0 {
 			w.ended, w.kind = true, KindArray
 			if f.isMap {
 				w.kind = KindMap
 			}
-			w.stack = w.stack[:len(w.stack)-1]
+			w.depth--
 			return true
 		}
 		f.left--
@@ -57,7 +59,7 @@ func (w *Walker) Next() bool {
 		if f.isMap {
 			kind, head, n := scan(w.b, w.at)
 			if kind != KindString {
-				w.stack = nil
+				w.depth = 0
 				return false
 			}
 			w.at += head + n
@@ -67,10 +69,14 @@ func (w *Walker) Next() bool {
 	kind, head, n := scan(w.b, w.at)
 	switch w.kind = kind; kind {
 	case KindInvalid, kindExt:
-		w.stack = nil
+		w.depth = 0
 		return false
 	case KindMap, KindArray:
-		w.stack = append(w.stack, walkFrame{left: n, isMap: kind == KindMap})
+		w.depth++
+		if w.depth > len(w.inline)+len(w.deep) {
+			w.deep = append(w.deep, walkFrame{})
+		}
+		*w.innermost() = walkFrame{left: n, isMap: kind == KindMap}
 		w.at += head
 	default:
 		end := w.at + head + n
@@ -78,6 +84,13 @@ func (w *Walker) Next() bool {
 		w.at = end
 	}
 	return true
+}
+
+func (w *Walker) innermost() *walkFrame {
+	if w.depth <= len(w.inline) {
+		return &w.inline[w.depth-1]
+	}
+	return &w.deep[w.depth-1-len(w.inline)]
 }
 
 // Kind is the kind of the value.
@@ -96,4 +109,4 @@ func (w *Walker) Index() int { return w.index }
 func (w *Walker) Value() Raw { return w.value }
 
 // Len is how many fields or elements a map or an array has that has just begun.
-func (w *Walker) Len() int { return w.stack[len(w.stack)-1].left }
+func (w *Walker) Len() int { return w.innermost().left }

@@ -115,12 +115,8 @@ func (m *matcher) kept(which kept) (doc.Raw, bool) {
 		if id, ok := doc.BodyID(m.body); ok {
 			return id, true
 		}
-		if !doc.IsTypedID(m.meta.ID) {
-			m.scratch = doc.AppendString(m.scratch[:0], m.meta.ID)
-			return m.scratch, true
-		}
-		id, err := doc.IDValue(m.meta.ID)
-		return id, err == nil
+		m.scratch = doc.AppendIDValue(m.scratch[:0], m.meta.ID)
+		return m.scratch, true
 	case keptVersion:
 		if m.meta.Version == 0 && whole {
 			return doc.Field(m.body, doc.FieldVersion)

@@ -119,8 +119,12 @@ func (w *projector) project(s *shown, v doc.Raw) doc.Raw {
 		return nil
 	}
 	first := len(w.pairs)
-	for it := v.Iter(); it.Next(); {
+	unseen := len(s.kids)
+	for it := v.Iter(); (w.exclude || unseen > 0) && it.Next(); {
 		kid, value := s.find(it.Key()), it.Value()
+		if kid != nil {
+			unseen--
+		}
 		switch {
 		case kid == nil:
 			if !w.exclude {

@@ -62,37 +62,29 @@ func Size(r doc.Raw, how Options) (int, error) {
 const maxScopes = 200
 
 type writer struct {
-	dst  []byte
-	how  Options
-	open []int // where the lengths of the open documents are
+	dst []byte
+	how Options
 }
 
 func (w *writer) document(r doc.Raw, scopes int) error {
 	if r.Kind() != doc.KindMap || scopes > maxScopes {
 		return &doc.Error{Kind: doc.ErrInvalid, Text: "only a map can be a BSON document, not " + r.Kind().Phrase()}
 	}
-	outer := len(w.open)
-	for walk := r.Walk(); walk.Next(); {
+	open := make([]int, 0, 16) // where the lengths of the open documents are
+	walk := r.Walk()
+	for walk.Next() {
 		if walk.Ended() {
 			w.dst = append(w.dst, 0)
-			n := len(w.open) - 1
-			at := w.open[n]
+			at := open[len(open)-1]
 			binary.LittleEndian.PutUint32(w.dst[at:], uint32(len(w.dst)-at))
-			w.open = w.open[:n]
+			open = open[:len(open)-1]
 			continue
 		}
-		if len(w.open) > outer { // not the document itself
+		if len(open) > 0 { // not the document itself
 			at := len(w.dst)
-			w.dst = append(w.dst, 0)
-			if name := walk.Name(); name != nil {
-				if bytes.IndexByte(name, 0) >= 0 {
-					return refuse(string(name), "BSON has no field names with a zero byte")
-				}
-				w.dst = append(w.dst, name...)
-			} else {
-				w.dst = strconv.AppendInt(w.dst, int64(walk.Index()), 10)
+			if !w.name(walk) {
+				return refuse(string(walk.Name()), "BSON has no field names with a zero byte")
 			}
-			w.dst = append(w.dst, 0)
 			t, err := w.value(walk, scopes)
 			if err != nil {
 				return err
@@ -100,14 +92,34 @@ func (w *writer) document(r doc.Raw, scopes int) error {
 			w.dst[at] = t
 		}
 		if kind := walk.Kind(); kind == doc.KindMap || kind == doc.KindArray {
-			w.open = append(w.open, len(w.dst))
+			open = append(open, len(w.dst))
 			w.dst = append(w.dst, 0, 0, 0, 0)
 		}
 	}
-	if len(w.open) != outer {
+	if len(open) > 0 {
 		return &doc.Error{Kind: doc.ErrInvalid, Text: "the stored bytes are damaged"}
 	}
 	return nil
+}
+
+// name appends a byte for the type, and the name or index. It fails for a name with a zero byte.
+func (w *writer) name(walk *doc.Walker) bool {
+	dst := append(w.dst, 0)
+	switch name, index := walk.Name(), walk.Index(); {
+	case name != nil:
+		for _, c := range name { // names are short
+			if c == 0 {
+				return false
+			}
+			dst = append(dst, c)
+		}
+	case index < 10:
+		dst = append(dst, '0'+byte(index))
+	default:
+		dst = strconv.AppendInt(dst, int64(index), 10)
+	}
+	w.dst = append(dst, 0)
+	return true
 }
 
 func refuse(name, text string) error {
@@ -132,8 +144,8 @@ func (w *writer) value(walk *doc.Walker, scopes int) (byte, error) {
 	case doc.KindNull:
 		return typeNull, nil
 	case doc.KindInt:
-		n, _ := v.Int()
-		if v.IntBits() == 32 {
+		n, bits := v.IntOf()
+		if bits == 32 {
 			w.dst = binary.LittleEndian.AppendUint32(w.dst, uint32(n))
 			return typeInt32, nil
 		}
