@@ -13,7 +13,7 @@ const minHeadroom = 32 << 20
 // gcPercent is GOGC for a live heap. Go's default lets a heap double, but a large one consists mostly of
 // caches, which would then take twice their configured size.
 func gcPercent(live uint64) int {
-	return int(min(max(100*minHeadroom/max(live, 1), 33), 100))
+	return int(min(max(100*minHeadroom/max(live, 1), 33), 400))
 }
 
 var startPacing = sync.OnceFunc(func() { paceGC(struct{}{}) })
