@@ -147,18 +147,38 @@ func (s *Sort) AppendKey(dst []byte, body doc.Raw, meta doc.Meta) ([]byte, error
 func (s *Sort) appendFields(dst []byte, body doc.Raw, meta doc.Meta) ([]byte, error) {
 	m := newMatcher(body, meta, &s.opts)
 	defer m.done()
-	start := len(dst)
+	start, hasArray := len(dst), false
 	for i := range s.keys {
-		v, array := m.plainValue(m.body, &s.keys[i].path)
-		if name := s.keys[i].meta; name != "" {
-			v, _ = doc.Field(m.ranked, name)
+		k := &s.keys[i]
+		v, array := m.plainValue(m.body, &k.path)
+		if k.meta != "" {
+			v, _ = doc.Field(m.ranked, k.meta)
 		}
-		if array {
+		switch {
+		case !array:
+			dst = k.append(dst, m.eval.collated(v))
+		case v.Len() == 0 || hasArray || k.path.kept != keptNothing:
 			return s.arrayKey(m, dst[:start])
+		default:
+			dst, hasArray = k.appendLeast(m, dst, v), true
 		}
-		dst = s.keys[i].append(dst, m.eval.collated(v))
 	}
 	return dst, nil
+}
+
+// appendLeast appends the least key of an array's elements.
+func (k *sortKey) appendLeast(m *matcher, dst []byte, array doc.Raw) []byte {
+	start := len(dst)
+	for it := array.Iter(); it.Next(); {
+		end := len(dst)
+		dst = k.append(dst, m.eval.collated(it.Value()))
+		if end == start || bytes.Compare(dst[end:], dst[start:end]) < 0 && !mutant.On(mutant.QuerySortFirst) {
+			dst = append(dst[:start], dst[end:]...)
+		} else {
+			dst = dst[:end]
+		}
+	}
+	return dst
 }
 
 func (k *sortKey) append(dst []byte, v doc.Raw) []byte {
@@ -173,7 +193,7 @@ func (k *sortKey) append(dst []byte, v doc.Raw) []byte {
 	return dst
 }
 
-// plainValue follows a path through maps only, and says whether it met an array.
+// plainValue follows a path through maps only, and says whether it met an array. It returns one at the path's end.
 func (m *matcher) plainValue(v doc.Raw, p *path) (value doc.Raw, array bool) {
 	for i, name := range p.names {
 		ok := false
@@ -185,11 +205,11 @@ func (m *matcher) plainValue(v doc.Raw, p *path) (value doc.Raw, array bool) {
 		if !ok {
 			return nil, false
 		}
-		if v.Kind() == doc.KindArray {
+		if v.Kind() == doc.KindArray && i < len(p.names)-1 {
 			return nil, true
 		}
 	}
-	return v, false
+	return v, v.Kind() == doc.KindArray
 }
 
 // cursor is how far one field of a sort has come.

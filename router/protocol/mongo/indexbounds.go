@@ -209,6 +209,8 @@ func (k *keyedFind) narrowing() any {
 		return -1
 	}
 	switch path := k.paths[0]; {
+	case low.Kind() == doc.KindMinKey && rank(high) >= 0 && !strings.Contains(path, "."):
+		return atMost(path, high, typeOrder[:rank(high)])
 	case rank(low) < 0:
 		return nil
 	case rank(low) == rank(high):
@@ -222,6 +224,17 @@ func (k *keyedFind) narrowing() any {
 		}
 		return doc.D{"$or": append(branches, doc.D{path: doc.D{"$type": types}})}
 	}
+}
+
+// atMost returns a filter for the documents in which a top-level field may have a key up to a value. lower are the
+// types of typeOrder before the value's.
+func atMost(field string, high doc.Raw, lower []string) doc.D {
+	types := append([]string{"minKey", "undefined", "symbol"}, lower...)
+	return doc.D{"$or": []doc.D{
+		{field: doc.D{"$lte": high}},
+		{field: doc.D{"$in": []any{nil, math.NaN(), []any{}}}},
+		{field: doc.D{"$type": types}},
+	}}
 }
 
 // compare compares two keys in the order of the index.
@@ -245,6 +258,13 @@ func (k *keyedFind) keysOf(id string, body, whole doc.Raw) (all [][]doc.Raw, err
 	} else if k.index == nil {
 		return [][]doc.Raw{{fieldOf(whole, doc.FieldID)}}, nil
 	}
+	if len(k.paths) == 1 {
+		all = plainKeys(whole, k.paths[0])
+	}
+	if all != nil {
+		slices.SortStableFunc(all, k.compare)
+		return all, nil
+	}
 	var encoded keys.Keys
 	if !k.index.Values(&encoded, id, body) {
 		return nil, refuse(codeBadValue, "find: the document %s has too many index keys for min, max or returnKey", doc.FormatID(id))
@@ -264,6 +284,41 @@ func (k *keyedFind) keysOf(id string, body, whole doc.Raw) (all [][]doc.Raw, err
 	slices.SortFunc(all, k.compare)
 	return all, nil
 }
+
+// plainKeys returns the keys of a path that leads through objects to nothing, a scalar, or a short array of them.
+// It returns nil for other documents, whose keys the index has to derive.
+func plainKeys(v doc.Raw, path string) (all [][]doc.Raw) {
+	for name := range strings.SplitSeq(path, ".") {
+		if v.Kind() == doc.KindArray {
+			return nil
+		}
+		v = fieldOf(v, name)
+	}
+	switch {
+	case v == nil:
+		return [][]doc.Raw{{doc.AppendNull(nil)}}
+	case slices.Contains(plainKinds, v.Kind()):
+		return [][]doc.Raw{{v}}
+	case v.Kind() != doc.KindArray || v.Len() > maxPlainKeys:
+		return nil
+	}
+	values := make([]doc.Raw, 0, v.Len())
+	all = slices.Grow(all, v.Len())
+	for it := v.Iter(); it.Next(); {
+		if !slices.Contains(plainKinds, it.Value().Kind()) {
+			return nil
+		}
+		values = append(values, it.Value())
+		all = append(all, values[len(values)-1:])
+	}
+	return all
+}
+
+var plainKinds = []doc.Kind{
+	doc.KindNull, doc.KindBool, doc.KindInt, doc.KindFloat, doc.KindDecimal, doc.KindString, doc.KindTime, doc.KindObjectID,
+}
+
+const maxPlainKeys = 100
 
 // Next implements pipeline.Source.
 func (k *keyedFind) Next(ctx context.Context) (doc.Raw, error) {
