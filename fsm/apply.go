@@ -474,6 +474,7 @@ func (a *applier) raiseHistory(horizons []HistoryHorizon, clamp bool) (err error
 // partition, or only where there are some.
 func (a *applier) removeAll(c placement.CollectionID, everywhere bool) error {
 	a.m.ids.drop(c)
+	a.m.images.drop(c)
 	if a.view.horizons.Has(c) || everywhere {
 		a.fork().horizons.Delete(c)
 		a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindHorizon, uint32(c))
@@ -605,6 +606,9 @@ func (a *applier) commit() error {
 		a.m.newest.Reset()
 		if !mutant.On(mutant.IDsOutliveMove) {
 			a.m.ids.reset()
+		}
+		if !mutant.On(mutant.ImageOutlivesMove) {
+			a.m.images.reset()
 		}
 	}
 	if a.erased {

@@ -318,6 +318,7 @@ func (x *eraser) rewriteResultRow(p placement.PartitionID, key, row []byte) erro
 // forgetDerived drops what the replica has computed from versions that may be gone.
 func (m *Machine) forgetDerived(clock hlc.Timestamp) {
 	m.columnLife.Store(m.engine.Columns().NewLife())
+	m.images.reset()
 	m.totals.mu.Lock()
 	m.totals.known, m.totals.bytes, m.totals.erased = nil, 0, clock
 	m.totals.mu.Unlock()

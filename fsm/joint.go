@@ -54,6 +54,9 @@ func (j *Joint) Unordered(int, string, string, func(*api.Document) bool) error {
 // IDAfter is rejected.
 func (j *Joint) IDAfter(int, string, bool, int, int) (string, int, error) { return "", 0, ErrJointScan }
 
+// UseScanCache reports false, as each Glance does.
+func (j *Joint) UseScanCache() (bool, error) { return false, nil }
+
 // InColumns says no, as each Glance does.
 func (j *Joint) InColumns(int) (bool, error) { return false, nil }
 

@@ -218,6 +218,9 @@ func (g *Glance) scanned(in int, from, to *string, scan func(admit func() bool) 
 // Unordered is rejected: an optimistic read is short.
 func (g *Glance) Unordered(int, string, string, func(*api.Document) bool) error { return ErrGlance }
 
+// UseScanCache reports false: an optimistic read is short.
+func (g *Glance) UseScanCache() (bool, error) { return false, nil }
+
 // InColumns says no: a first look reads no columns.
 func (g *Glance) InColumns(int) (bool, error) { return false, nil }
 

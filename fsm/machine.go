@@ -101,6 +101,7 @@ type Machine struct {
 	written writtenRows
 	gaps    gapSet
 	ids     idCache
+	images  scanCache
 
 	// changed wakes who waits for changes: told after the rows are readable.
 	changed changed
@@ -151,6 +152,7 @@ func Open(o Options) (*Machine, error) {
 	}
 	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
 	m := &Machine{group: o.Group, engine: o.Engine, log: o.Logger.Named("fsm").With("group", o.Group.String()), onMark: o.OnMark, locate: o.Locate, tailEntries: uint64(o.TailEntries), newest: o.Engine.Newest()}
+	m.images.memory = o.Engine.ImageMemory()
 	m.ids.memory = o.Engine.IDMemory()
 	m.ids.of = map[placement.CollectionID]*cachedIDs{}
 	if err := m.load(); err != nil {
@@ -176,6 +178,7 @@ func (m *Machine) load() error {
 	m.written.reset(mem.meta.applied, mem.view.latestVersion(mem.meta.clock)) // before newest: see mvcc.Newest.Fill
 	m.gaps.reset()
 	m.ids.reset()
+	m.images.reset()
 	m.resetResident(mem.meta.clock)
 	if !mutant.On(mutant.NewestOutlives) {
 		m.newest.Reset()
@@ -361,6 +364,7 @@ func (m *Machine) Stats() Stats {
 // still read it: that they are gone must not look like documents that never were.
 func (m *Machine) Leave() {
 	m.ids.reset()
+	m.images.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.view.Load().clone()

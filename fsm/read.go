@@ -153,6 +153,9 @@ type Snapshot interface {
 	// or bytes of them, both above 0. At least one document precedes it. It is empty if the sample ends before.
 	// before is about how many documents precede it.
 	IDAfter(in int, after string, reverse bool, docs, bytes int) (id string, before int, err error)
+	// UseScanCache announces a large read of the footprint's only range, at a closed timestamp. It reports whether
+	// the documents now come from memory (scancache.go), where Iterate is the cheapest scan.
+	UseScanCache() (cached bool, err error)
 	// InColumns says that ByPartition finds all of one of the ranges in memory.
 	InColumns(in int) (bool, error)
 	// Count counts the documents of one of the ranges. Of a whole collection,
@@ -279,6 +282,10 @@ type visit struct {
 	body     []byte
 	list     []byte
 
+	large     bool        // UseScanCache was called
+	image     *mvcc.Image // has the only range; nil: the engine is read
+	imageLife uint64      // of the scan cache, from before there was the reader
+
 	recent uint64 // rows that memory had
 	given  uint64 // documents
 	bytes  uint64 // of their bodies
@@ -297,6 +304,9 @@ func (s *snapshot) Close() {
 	}
 	if v.reader != nil {
 		_ = v.reader.Close()
+	}
+	if v.large && v.image == nil {
+		v.m.images.noteReads(v.of.Ranges[0].Collection, v.given)
 	}
 	*v = visit{key: v.key, body: v.body, list: v.list}
 	visits.Put(v)
@@ -318,6 +328,7 @@ func (s *snapshot) Cost() Cost {
 // it, for the reader's state is the one that counts.
 func (v *visit) open() (err error) {
 	if v.reader == nil {
+		v.imageLife = v.m.images.life.Load()
 		v.before, v.since, v.places = v.m.view.Load(), v.m.Applied(), nil
 		if v.reader, err = v.m.reader(); err == nil && (v.at != 0 || v.glance) {
 			v.gaps = gapReader{m: v.m, view: v.before, since: v.since}
@@ -368,8 +379,12 @@ func (v *visit) get(k *ReadKey, version uint64) (d api.Document, refusal, err er
 	if refusal = v.permits(k, v.at); refusal != nil {
 		return d, refusal, nil
 	}
-	v.key = mvcc.AppendDocument(v.key[:0], v.m.group, k.Partition, k.Collection, k.ID)
 	var row mvcc.Row
+	if v.image != nil && version == 0 && v.image.Get(k.ID, &row) {
+		v.recent++
+		return v.give(k.ID, &row), nil, nil
+	}
+	v.key = mvcc.AppendDocument(v.key[:0], v.m.group, k.Partition, k.Collection, k.ID)
 	found := false
 	if version == 0 {
 		if row, found = v.m.newest.Get(v.key, v.at, v.body); found {
@@ -594,12 +609,33 @@ func (s *snapshot) Iterate(in int, after string, reverse bool, fn func(d api.Doc
 	if err != nil {
 		return err
 	}
+	if s.image != nil {
+		wanted := partitionSet(scan.Partitions)
+		s.image.Documents(after, reverse, func(p placement.PartitionID, id string, row *mvcc.Row) bool {
+			s.pace()
+			s.recent++
+			return int(p) >= len(wanted) || !wanted[p] || fn(s.give(id, row))
+		})
+		return nil
+	}
 	scan.After, scan.Reverse = after, reverse
 	s.skipEmpty(scan)
 	return s.reader.Documents(scan, func(id string, row mvcc.Row) bool {
 		s.pace()
 		return fn(s.give(id, &row))
 	})
+}
+
+// partitionSet converts ascending partitions into a table, which ends with the last one.
+func partitionSet(partitions []placement.PartitionID) []bool {
+	if len(partitions) == 0 {
+		return nil
+	}
+	set := make([]bool, partitions[len(partitions)-1]+1)
+	for _, p := range partitions {
+		set[p] = true
+	}
+	return set
 }
 
 func (s *snapshot) ByPartition(in int, after, inside string, fn func(p placement.PartitionID, d *api.Document) (more bool)) error {
@@ -628,9 +664,18 @@ func (s *snapshot) skipEmpty(scan *mvcc.Scan) {
 	}
 }
 
-// byPartition is ByPartition from the engine.
+// byPartition is ByPartition without columns.
 func (s *snapshot) byPartition(scan *mvcc.Scan, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) error {
 	var d api.Document
+	if s.image != nil {
+		s.image.ByPartition(scan, inside, func(p placement.PartitionID, id string, row *mvcc.Row) bool {
+			s.pace()
+			s.recent++
+			d = s.give(id, row)
+			return fn(p, &d)
+		})
+		return nil
+	}
 	return s.reader.ByPartition(scan, inside, func(p placement.PartitionID, id string, row mvcc.Row) bool {
 		s.pace()
 		d = s.give(id, &row)

@@ -191,6 +191,9 @@ const (
 	DerivesOnlyLast      Name = "derives-only-last"      // a transaction's later update does not see the other shape of an earlier one
 	BranchReadsLatest    Name = "branch-reads-latest"    // a branch copies current versions, not those of its timestamp
 	ColumnOfPart         Name = "column-of-part"         // a read that ends inside a partition leaves a column
+	ImageOfPart          Name = "image-of-part"          // a read of some partitions leaves an image
+	ImageForwardOnly     Name = "image-forward-only"     // a read takes a later image as it is
+	ImageOutlivesMove    Name = "image-outlives-move"    // an image stays when a partition arrives
 	ColumnOfSome         Name = "column-of-some"         // a sparse or partial index makes columns
 	LookFailedOnly       Name = "look-failed-only"       // only the groups where something has changed are asked again
 )

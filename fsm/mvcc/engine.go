@@ -60,7 +60,7 @@ type EngineOptions struct {
 
 	// NewestBytes is the memory of newest versions that were written lately, all
 	// groups together; what is found there needs no search in tables. It is used
-	// as far as groups are read here. Columns take up to a quarter as much again, and the
+	// as far as groups are read here. Columns take up to a quarter as much again, images up to half, and the
 	// codes of vector indexes up to twice as much.
 	// Zero means 16 MiB, less than zero none.
 	NewestBytes int64
@@ -130,6 +130,7 @@ type Engine struct {
 	columns  *ColumnMemory
 	resident *ResidentMemory
 	ids      *ResidentMemory
+	images   *ResidentMemory
 
 	// freed is what was removed in ranges since the last flush for it.
 	freed atomic.Uint64
@@ -154,6 +155,7 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	e.newest = newNewestMemory(e.opts.NewestBytes)
 	e.columns = &ColumnMemory{most: e.opts.NewestBytes / 4, all: map[ColumnKey]*keptColumn{}}
 	e.ids = &ResidentMemory{most: e.opts.NewestBytes / 4, all: map[*Residence]func(){}}
+	e.images = &ResidentMemory{most: e.opts.NewestBytes / 2, all: map[*Residence]func(){}}
 	e.resident = &ResidentMemory{most: 2 * e.opts.NewestBytes, all: map[*Residence]func(){}}
 	e.po = pebbleOptions(e)
 	values, err := e.valueFiles()
@@ -414,6 +416,7 @@ type EngineMetrics struct {
 	Columns        ColumnStats
 	ResidentBytes  int64
 	IDBytes        int64
+	ImageBytes     int64
 	Rows           uint64 // set and deleted by batches since the engine was opened
 	Flushes        int64
 	FlushedBytes   uint64 // written by flushes
@@ -445,6 +448,7 @@ func (e *Engine) Metrics() (EngineMetrics, error) {
 		Columns:        e.columns.Stats(),
 		ResidentBytes:  e.resident.Bytes(),
 		IDBytes:        e.ids.Bytes(),
+		ImageBytes:     e.images.Bytes(),
 		Rows:           e.rows.Load(),
 		Flushes:        m.Flush.Count,
 		FlushedBytes:   m.Levels[0].TableBytesFlushed + m.Levels[0].BlobBytesFlushed,

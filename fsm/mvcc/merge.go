@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"strings"
+
+	"github.com/impossibledb/idb/placement"
 )
 
 // readAheadBytes bounds the documents that a scan has read ahead, in all its partitions together.
@@ -19,6 +21,8 @@ const (
 // a short one reads little in vain.
 type queue struct {
 	lane
+	partition placement.PartitionID
+
 	docs   []queued
 	head   int // in docs
 	bodies []byte
@@ -64,7 +68,12 @@ func (q *queue) fill(reverse bool, maxBytes int) error {
 // Documents calls fn with every live document of the scan, merged over partitions in order of ID,
 // until it answers false. The row's body is valid until fn returns, and its provenance may be
 // missing. fn may use the reader.
-func (r *Reader) Documents(s *Scan, fn func(id string, row Row) (more bool)) (err error) {
+func (r *Reader) Documents(s *Scan, fn func(id string, row Row) (more bool)) error {
+	return r.LocatedDocuments(s, func(x LocatedID, row *Row) bool { return fn(x.ID, *row) })
+}
+
+// LocatedDocuments is Documents with the partition of each.
+func (r *Reader) LocatedDocuments(s *Scan, fn func(LocatedID, *Row) (more bool)) (err error) {
 	it, err := r.iterator()
 	if err != nil {
 		return err
@@ -81,7 +90,7 @@ func (r *Reader) Documents(s *Scan, fn func(id string, row Row) (more bool)) (er
 	queues := make([]*queue, 0, len(all)) // by their next ID
 	for i, p := range s.Partitions {
 		q := &all[i]
-		q.r, q.it = r, it
+		q.r, q.it, q.partition = r, it, p
 		q.open(s, p)
 		if err := q.fill(s.Reverse, share); err != nil {
 			return err
@@ -100,7 +109,7 @@ func (r *Reader) Documents(s *Scan, fn func(id string, row Row) (more bool)) (er
 			}
 			d.row = q.row
 		}
-		if !fn(d.id, d.row) {
+		if !fn(LocatedID{d.id, q.partition}, &d.row) {
 			return nil
 		}
 		if q.head == len(q.docs) {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// ResidentMemory is a budget of what groups keep in memory for reads: index entries, or IDs. When it is
+// ResidentMemory is a budget of what groups keep in memory for reads: index entries, IDs or images. When it is
 // full, it evicts what no read has used for a minute. It is safe for concurrent use.
 type ResidentMemory struct {
 	most int64

@@ -28,6 +28,7 @@ type Storage interface {
 	Unordered(in int, after, before string, fn func(*api.Document) (more bool)) error
 	IDAfter(in int, after string, reverse bool, docs, bytes int) (id string, before int, err error)
 	InColumns(in int) (bool, error)
+	UseScanCache() (cached bool, err error)
 	Indexes(in int) (indexes []plan.Index, docs uint64, err error)
 	Plans() *plan.Cache
 	Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(fsm.IndexEntry) (more bool)) error
@@ -54,6 +55,7 @@ type execution struct {
 	cache     *plan.Cache // nil: the plan is not from a cache
 	shape     uint64
 	inColumns bool
+	cached    bool    // documents come from the scan cache
 	abandoned string  // the indexes of an earlier plan
 	wasted    float64 // its cost in microseconds
 
@@ -127,6 +129,9 @@ func (x *execution) reset() {
 // run drives the source that carries out the plan.
 func (x *execution) run(ctx context.Context) (err error) {
 	q, indexed := x.q, len(x.Walks) > 0
+	if !indexed && q.Keys == nil && !x.inColumns && !x.useScanCache() {
+		return x.err
+	}
 	switch {
 	case q.countsAll():
 		x.out.Count, _, err = x.storage.Count(0)
@@ -144,9 +149,23 @@ func (x *execution) run(ctx context.Context) (err error) {
 	return cmp.Or(x.err, err, ctx.Err())
 }
 
+// useScanCache announces a large read, and reports whether the source may continue.
+func (x *execution) useScanCache() bool {
+	if !UsesScanCache {
+		return true
+	}
+	began := time.Now()
+	x.cached, x.err = x.storage.UseScanCache()
+	x.start = x.start.Add(time.Since(began)) // a request that has filled the cache still has its time slice
+	return x.err == nil
+}
+
 // sortsAll reports whether a collection scan ends with a sort, and so may examine documents in any order. Below
 // cluster level 5, the next request may go to a node that cannot resume such a scan.
 func (x *execution) sortsAll() bool {
+	if x.cached && x.q.Inside == "" {
+		return false // the cache is in ID order
+	}
 	return x.q.Sort != nil && x.q.Rank == nil && x.storage.Level() >= placement.Level5
 }
 

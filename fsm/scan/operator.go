@@ -12,7 +12,7 @@ type row struct {
 	api.Document
 	matches bool   // an index entry has decided the filter; there is no body
 	element int    // the array element that the filter matched
-	key     []byte // the sort key
+	key     []byte // the sort key, which the next row overwrites
 	hit     Hit    // of a ranked find
 }
 
@@ -101,7 +101,7 @@ type sortKey struct {
 }
 
 func (o *sortKey) push(ctx context.Context, r *row) (err error) {
-	if r.key, err = o.q.Sort.AppendKey(nil, bodyOf(&r.Document), MetaOf(&r.Document)); err != nil {
+	if r.key, err = o.q.Sort.AppendKey(r.key[:0], bodyOf(&r.Document), MetaOf(&r.Document)); err != nil {
 		return failedOn(r.ID, "sort", err)
 	}
 	if len(r.key) > maxSortKey {
@@ -130,6 +130,7 @@ func (o *topK) push(ctx context.Context, r *row) error {
 	} else if err := o.q.project(ctx, &r.Document, r.element, o.q.Access.Bare); err != nil {
 		return err
 	}
+	at.Key = bytes.Clone(at.Key)
 	o.out.add(Match{at, r.Document})
 	return nil
 }

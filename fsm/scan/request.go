@@ -37,6 +37,9 @@ const (
 // can be told from a failed one. Tests change it.
 var TimeSlice = 250 * time.Millisecond
 
+// UsesScanCache is turned off by the tests of scans of the storage engine.
+var UsesScanCache = true
+
 // Span is a range of one group's documents. Alone, it requests a chunk or a count.
 type Span struct {
 	Group    placement.GroupID

@@ -29,6 +29,8 @@ const (
 	maxIntersected = 200_000
 	// maxGrouped bounds the documents that a request groups. The more they are, the fewer partial groups the gateway merges.
 	maxGrouped = 1_000_000
+	// manyLookups is after how many documents an index scan is a large read.
+	manyLookups = 128
 	// fewDocuments is the initial capacity for candidates and matches.
 	fewDocuments = 12
 )
@@ -49,7 +51,7 @@ func (x *execution) scanByID(ctx context.Context) error {
 	if len(x.Walks) == 0 && x.q.Keys == nil {
 		return x.scanCollection(ctx)
 	}
-	if truncated && x.q.Optimistic && (x.q.Sort != nil || x.q.aggregates()) {
+	if truncated && x.needsAllCandidates() {
 		return fsm.ErrGlance
 	}
 	for i := range candidates {
@@ -72,10 +74,20 @@ func (x *execution) scanByID(ctx context.Context) error {
 	return nil
 }
 
+// needsAllCandidates reports whether the request is optimistic, and is not expected to end before its last candidate.
+func (x *execution) needsAllCandidates() bool {
+	q := x.q
+	unlimited := q.At == 0 && q.First >= MaxKeys
+	return q.Optimistic && (q.Sort != nil || q.aggregates() || unlimited)
+}
+
 // scanCollection examines the documents after Request.After, in ID order.
 func (x *execution) scanCollection(ctx context.Context) error {
 	if x.outgrowsOptimistic() {
 		return fsm.ErrGlance
+	}
+	if !x.useScanCache() { // after an index scan that was abandoned
+		return nil
 	}
 	ask, _ := x.q.Filter.Ask()
 	more := true
@@ -305,6 +317,9 @@ func (x *execution) fetch(c *candidate) (api.Document, error) {
 			return api.Document{ID: c.ID, Body: body}, nil
 		}
 	}
+	if x.ran.Docs == manyLookups && x.q.Keys == nil && x.err == nil && !x.useScanCache() {
+		return api.Document{}, x.err
+	}
 	d, err := x.storage.Get(c.ReadKey, 0)
 	if err == nil {
 		x.ran.Docs++
@@ -358,7 +373,7 @@ func (x *execution) candidates(ctx context.Context) (all []candidate, truncated 
 			if len(all) >= 2*most {
 				compact()
 			}
-			return true
+			return !truncated || !x.needsAllCandidates()
 		})
 		if err != nil || x.err != nil {
 			return nil, false, err

@@ -28,6 +28,9 @@ const (
 // usesWindows reports whether the request may examine documents that follow its result.
 func (x *execution) usesWindows() bool {
 	q := x.q
+	if x.cached {
+		return false
+	}
 	counted := q.Optimistic || q.Access.Explain || q.Access.Budget > 0 || x.limit > 0
 	short := x.out.First < len(q.In.Partitions) && x.filter.All()
 	return len(q.In.Partitions) > windowPartitions && !q.aggregates() && q.Rank == nil && q.Until.ID == "" && !counted && !short

@@ -412,6 +412,7 @@ func (out samples) engine(engine string, m mvcc.EngineMetrics) {
 	out.engineBytes(engine, "newest", float64(m.NewestBytes))
 	out.engineBytes(engine, "columns", float64(m.Columns.Bytes))
 	out.engineBytes(engine, "ids", float64(m.IDBytes))
+	out.engineBytes(engine, "scans", float64(m.ImageBytes))
 	out.engineBytes(engine, "vector_codes", float64(m.ResidentBytes))
 	out.engineBytes(engine, "compaction_debt", float64(m.CompactionDebt))
 	out.engineFiles(engine, "tables", float64(m.Tables))

@@ -35,6 +35,15 @@ func fillMixed(t *testing.T, c *FakeCluster, count int) map[string]doc.Raw {
 
 // A scan that reads windows of IDs returns what a loop over the documents does, in pages of any size.
 func TestScanInWindows(t *testing.T) {
+	scan.UsesScanCache = false
+	defer func() { scan.UsesScanCache = true }()
+	compareScans(t)
+}
+
+// So does a scan of the cache, which the first queries fill.
+func TestScanOfCache(t *testing.T) { compareScans(t) }
+
+func compareScans(t *testing.T) {
 	c := NewSizedCluster(t, 1, 1, 0, 61)
 	withoutTimeLimits(t, c)
 	stored := fillMixed(t, c, 3000)

@@ -193,6 +193,7 @@ var (
 	firstOfEach     = catcher{ring: "unit", pkg: "router/engine", run: "^TestFirstOfEach$", seconds: 30}
 	smallFinds      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestSmallFind", seconds: 10}
 	columnChanges   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFollowChanges$", seconds: 10}
+	scanCache       = catcher{ring: "unit", pkg: "fsm", run: "^TestScanCache", seconds: 10}
 	columnParts     = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsOfLargePartitions$", seconds: 10}
 	vectorsExact    = catcher{ring: "unit", pkg: "router/engine", run: "^TestVectorSearchIsExact$", seconds: 20}
 	columnIndexes   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFromIndex$", seconds: 10}
@@ -319,6 +320,9 @@ var table = []row{
 	{mutant.ResidentStale, "the codes in memory do not learn which entries were written", vectorsExact, `the search finds`, 3},
 	{mutant.ResidentTimeless, "the codes in memory serve a read from before they were built", vectorsExact, `a search in the past finds`, 3},
 	{mutant.ColumnOfPart, "a read that ends inside a partition leaves a column", columnParts, `the sums are`, 3},
+	{mutant.ImageOfPart, "a scan of some partitions fills the scan cache", scanCache, `the cache has`, 1},
+	{mutant.ImageForwardOnly, "a scan of the past takes the cached documents as they are", scanCache, `the cache has`, 1},
+	{mutant.ImageOutlivesMove, "the scan cache lacks a partition that has arrived", scanCache, `the cache has`, 1},
 	{mutant.ColumnOfSome, "a sparse or partial index makes columns", columnIndexes, `the sums are`, 3},
 	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobGoesOn, `another order than before`, 3},
 	{mutant.MigrationUnreceipted, "a migration's job that is submitted again ignores its receipt", migrationAgain, `visited 2 times`, 3},
