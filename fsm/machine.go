@@ -151,6 +151,7 @@ func Open(o Options) (*Machine, error) {
 	}
 	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
 	m := &Machine{group: o.Group, engine: o.Engine, log: o.Logger.Named("fsm").With("group", o.Group.String()), onMark: o.OnMark, locate: o.Locate, tailEntries: uint64(o.TailEntries), newest: o.Engine.Newest()}
+	m.residents.due = make(chan struct{}, 1)
 	m.ids.memory = o.Engine.IDMemory()
 	m.ids.of = map[placement.CollectionID]*cachedIDs{}
 	if err := m.load(); err != nil {

@@ -21,7 +21,8 @@ import (
 // A search reads all entries of a key, which is too slow in the storage engine. So a replica keeps
 // a resident copy of them, in a form that the index kind chooses. The first search builds it, and its entries
 // never change. Apply only lists the entries that were written since, and searches read those
-// from the engine. A search builds the copy anew when these reads have cost as much as a build.
+// from the engine. A search builds the copy anew when these reads have cost as much as a build, unless the
+// copy is Revisable.
 //
 // A copy may instead summarize all keys with a prefix. Apply then lists the keys whose entries were written.
 //
@@ -49,6 +50,8 @@ const (
 
 // residents are the copies of one replica.
 type residents struct {
+	due chan struct{} // of capacity 1; see RevisionsDue
+
 	mu    sync.RWMutex
 	clock hlc.Timestamp // guarded by mu; of the last batch that was noted
 	view  *view         // guarded by mu; of that batch
@@ -59,12 +62,12 @@ type residents struct {
 type resident struct {
 	prefix string // of the keys of its rows, without the group
 	byKey  bool   // it summarizes several keys, each of which ends at the first zero byte after prefix
-	floor  hlc.Timestamp
 	share  mvcc.Residence
 
 	lookups, bytes atomic.Int64
 
 	// Guarded by residents.mu.
+	floor      hlc.Timestamp
 	since      map[placement.PartitionID]placement.Epoch
 	checked    *view     // the last one that had those partitions
 	data       Resident  // nil: it is being built, or has failed
@@ -72,7 +75,14 @@ type resident struct {
 	entries    int
 	partitions []placement.PartitionID // with byKey, those of the entries
 	changed    []string                // rows or keys, after prefix; append only
-	position   map[string]int          // in changed
+	isListed   map[string]bool         // in changed, since the last merge began
+
+	// Of a Revisable copy. Guarded by residents.mu.
+	isRevisable bool
+	isSettled   bool // it has no improved revision
+	searched    time.Time
+	merged      []mergedRows // the oldest first
+	mergedCount int          // of their rows
 }
 
 func (r *resident) index() placement.IndexID {
@@ -84,6 +94,12 @@ func (all *residents) list(byKey bool) *[]*resident {
 		return &all.ofPrefixes
 	}
 	return &all.ofKeys
+}
+
+// hasLocked reports whether a copy has not been dropped.
+func (all *residents) hasLocked(r *resident) bool {
+	_, listed := findResident(*all.list(r.byKey), r.prefix)
+	return listed == r
 }
 
 // findResident returns the copy whose prefix begins a row, or nil and its place in the list.
@@ -116,7 +132,14 @@ func (m *Machine) noteResident(written *rowKeys, v *view, clock hlc.Timestamp) {
 	rows, start := string(written.keys), 0
 	for _, end := range written.ends {
 		for _, list := range [...][]*resident{all.ofKeys, all.ofPrefixes} {
-			if _, r := findResident(list, rows[start:end]); r != nil && !r.note(rows[start+len(r.prefix):end]) {
+			_, r := findResident(list, rows[start:end])
+			if r == nil {
+				continue
+			}
+			isKept := r.note(rows[start+len(r.prefix) : end])
+			if isKept {
+				all.scheduleLocked(r)
+			} else {
 				m.dropResidentLocked(r)
 			}
 		}
@@ -129,16 +152,19 @@ func (r *resident) note(rest string) bool {
 	if r.byKey {
 		rest = rest[:strings.IndexByte(rest, 0)+1]
 	}
-	if _, known := r.position[rest]; !known {
-		if r.position == nil {
-			r.position = map[string]int{}
+	if !r.isListed[rest] {
+		if r.isListed == nil {
+			r.isListed = map[string]bool{}
 		}
-		r.changed = append(r.changed, strings.Clone(rest))
-		r.position[r.changed[len(r.changed)-1]] = len(r.changed) - 1
+		rest = strings.Clone(rest)
+		r.changed = append(r.changed, rest)
+		r.isListed[rest] = true
 	}
 	isBuilding := r.data == nil && r.failed.IsZero()
-	return isBuilding || len(r.changed) <= max(maxChanged, r.entries/entriesPerLookup)
+	return isBuilding || len(r.changed) <= r.mostChanged()
 }
+
+func (r *resident) mostChanged() int { return max(maxChanged, r.entries/entriesPerLookup) }
 
 func (r *resident) mayRetry() bool { return !r.failed.IsZero() && time.Since(r.failed) > residentRetry }
 
@@ -181,7 +207,13 @@ func (m *Machine) dropResident(r *resident) {
 type residentView struct {
 	*resident
 	data    Resident // nil: there is no copy
+	floor   hlc.Timestamp
 	changed []string
+	merged  []mergedRows
+}
+
+func (r *resident) viewLocked() residentView {
+	return residentView{r, r.data, r.floor, r.changed, r.merged}
 }
 
 // serves reports whether a read at a timestamp (0: now) can use the copy.
@@ -202,7 +234,13 @@ func (m *Machine) residentOf(prefix string, byKey bool, suits func(Resident) boo
 		}
 		isUsable := r.checked == now && !r.mayRetry() && (r.data == nil || suits == nil || suits(r.data))
 		if isUsable && r.data != nil {
-			v = residentView{r, r.data, r.changed}
+			v = r.viewLocked()
+		}
+		if isUsable && r.isRevisable {
+			r.lookups.Add(int64(len(r.changed)))
+			r.searched = time.Now()
+			all.scheduleLocked(r)
+			return v, nil
 		}
 		if isUsable && (r.data == nil || r.countLookups() <= int64(r.entries)) {
 			return v, nil
@@ -258,26 +296,29 @@ func (m *Machine) buildResident(r *resident, data Resident, pace func()) (reside
 	all := &m.residents
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if _, listed := findResident(*all.list(r.byKey), r.prefix); err != nil || !fits || listed != r {
+	if err != nil || !fits || !all.hasLocked(r) {
 		r.failed = time.Now()
 		m.engine.Resident().Release(&r.share)
 		return residentView{}, err
 	}
 	r.data, r.entries, r.partitions = data, entries, slices.Collect(maps.Keys(partitions))
-	return residentView{r, data, r.changed}, nil
+	_, r.isRevisable = data.(Revisable)
+	r.searched = time.Now()
+	all.scheduleLocked(r)
+	return r.viewLocked(), nil
 }
 
 // keepResident charges what a copy has grown by, or drops it. The caller may still search it.
 func (m *Machine) keepResident(v residentView) {
 	v.share.Touch()
-	if v.data.Bytes()+int64(residentBytes+len(v.prefix)) == v.bytes.Load() {
+	if v.isRevisable || v.data.Bytes()+int64(residentBytes+len(v.prefix)) == v.bytes.Load() {
 		return
 	}
 	fits := m.charge(v.resident, v.data)
 	all := &m.residents
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if _, listed := findResident(*all.list(v.byKey), v.prefix); !fits || listed != v.resident {
+	if !fits || !all.hasLocked(v.resident) {
 		m.dropResidentLocked(v.resident)
 	}
 }

@@ -19,8 +19,6 @@ type ResidentRead struct {
 	// Copy searches a copy. It must ignore the entries that are not visible. Both stay valid until the snapshot is closed.
 	Copy  func(r Resident, visible func(p placement.PartitionID, id string) bool) (more bool)
 	Entry func(IndexEntry) (more bool)
-	// Selective: the search reads only a part of the copy, so the cost does not include its entries.
-	Selective bool
 }
 
 // ResidentKeys is a summary of all keys with a prefix. Each key ends at the first zero byte after that.
@@ -52,6 +50,7 @@ func (s *snapshot) resident(in int, x *plan.Index, read *ResidentRead, byKey boo
 			v = built
 		}
 	}
+	v.rewind(s.at)
 	// A copy that was built after its index was dropped is empty.
 	if _, live := s.m.view.Load().indexed(placement.IndexID(x.Number)); live == nil || !v.serves(s.at) {
 		return residentView{}, places, nil
@@ -73,12 +72,18 @@ func (s *snapshot) Resident(in int, x *plan.Index, read *ResidentRead) error {
 	if v.data == nil {
 		return s.Entries(in, x, index.Range{From: read.Key, To: index.After(read.Key)}, false, read.Entry)
 	}
-	if !read.Selective {
-		s.recent += uint64(v.entries)
+	changed, err := documentsOf(v.changed)
+	if err != nil {
+		return err
 	}
-	more := read.Copy(v.data, s.visibleIn(in, places, &v))
-	for i := 0; i < len(v.changed) && more && err == nil; i++ {
-		row := slices.Concat(read.Key, []byte(v.changed[i]))
+	prefix := s.of.Ranges[in].Prefix
+	more := read.Copy(v.data, func(p placement.PartitionID, id string) bool {
+		_, isInRange := slices.BinarySearch(places, p)
+		return isInRange && strings.HasPrefix(id, prefix) && !changed[id]
+	})
+	rows := slices.Compact(slices.Sorted(slices.Values(v.changed))) // each merge may list a row again
+	for i := 0; i < len(rows) && more && err == nil; i++ {
+		row := slices.Concat(read.Key, []byte(rows[i]))
 		err = s.Entries(in, x, index.Range{From: row, To: index.After(row)}, false, func(e IndexEntry) bool {
 			more = read.Entry(e)
 			return false
@@ -104,25 +109,6 @@ func (s *snapshot) ResidentKeys(in int, x *plan.Index, prefix []byte, summary fu
 // ResidentKeys has no summary: a read would depend on all entries.
 func (*Glance) ResidentKeys(int, *plan.Index, []byte, func() Resident) (*ResidentKeys, error) {
 	return nil, nil
-}
-
-// visibleIn reports whether an entry of a copy belongs to the range, and has not changed.
-func (s *snapshot) visibleIn(in int, places []placement.PartitionID, v *residentView) func(placement.PartitionID, string) bool {
-	prefix, all := s.of.Ranges[in].Prefix, &s.m.residents
-	var row []byte
-	return func(p placement.PartitionID, id string) bool {
-		if _, ok := slices.BinarySearch(places, p); !ok || !strings.HasPrefix(id, prefix) {
-			return false
-		}
-		if len(v.changed) == 0 {
-			return true
-		}
-		row = mvcc.AppendEntry(row[:0], 0, 0, nil, p, id)
-		all.mu.RLock()
-		defer all.mu.RUnlock()
-		at, changed := v.position[string(row[keyHeader:])]
-		return !changed || at >= len(v.changed)
-	}
 }
 
 // Resident is Snapshot's.

@@ -141,6 +141,7 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 	}
 	g.bg.Go(g.writer.run)
 	g.bg.Go(g.firstElection)
+	g.bg.Go(g.reviseResidents)
 	return g, nil
 }
 

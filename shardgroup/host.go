@@ -60,6 +60,7 @@ type Host struct {
 	incoming sync.Mutex    // held while a snapshot that comes is counted, with those that are coming
 	elastic  elastic       // large reads and index builds
 	building chan struct{} // of capacity 1; full while a group's index is built
+	revising chan struct{} // of capacity 1; full while a group revises its index entries in memory
 
 	trimming chan struct{} // of capacity 1; full while logs are trimmed, and while a replica is thrown away
 
@@ -98,6 +99,7 @@ func newHost(cfg Config) *Host {
 		groups:   make(map[placement.GroupID]*Group),
 		starting: make(map[placement.GroupID]bool),
 		trimming: make(chan struct{}, 1),
+		revising: make(chan struct{}, 1),
 		building: make(chan struct{}, 1),
 	}
 	h.sending.rate = cfg.SnapshotRate

@@ -184,6 +184,8 @@ const (
 	LookupNotFollowed    Name = "lookup-not-followed"    // a live query keeps the first values of a policy's lookup
 	ErasureUnfenced      Name = "erasure-unfenced"       // a transaction commits although an erasure has removed what it has scanned
 	ResidentStale        Name = "resident-stale"         // the codes in memory do not learn which entries were written
+	MergeMissesRewrite   Name = "merge-misses-rewrite"   // an entry that was merged into the codes is not listed again
+	MergeForgetsPast     Name = "merge-forgets-past"     // a read from before a merge sees the merged codes
 	ResidentTimeless     Name = "resident-timeless"      // the codes in memory serve a read from before they were built
 	RevertUnordered      Name = "revert-unordered"       // a revert ignores the references and unique values between documents
 	RevertMovesToEnd     Name = "revert-moves-to-end"    // a revert gives a reinserted document a new creation timestamp

@@ -53,6 +53,14 @@ func AppendEntry(dst []byte, g placement.GroupID, x placement.IndexID, key []byt
 	return append(dst, escape, terminator)
 }
 
+// EntryID returns the document's ID in the part of AppendEntry's result that follows the key.
+func EntryID(rest []byte) (string, error) {
+	if len(rest) < 4+2 {
+		return "", fmt.Errorf("%w: not the end of an index entry: %x", errKey, rest)
+	}
+	return decodeID(rest[4 : len(rest)-2])
+}
+
 // AppendEntryValue appends what an entry's version has as its value.
 func AppendEntryValue(dst []byte, key []byte, gone bool, stored []byte) []byte {
 	flags := byte(0)

@@ -38,6 +38,7 @@ type Search struct {
 	hits      []Hit
 	truncated bool   // hits with higher IDs were dropped
 	inMemory  uint64 // entries that were read from a resident copy
+	charged   uint64 // those of them that count as rows
 }
 
 // orderOf maps a score to a number that is lower for a better one.
@@ -78,6 +79,9 @@ func (s *Search) Wants(score float64) bool {
 	return order <= last
 }
 
+// IsFull reports whether the top-k has no room left, so that only a better document can enter it.
+func (s *Search) IsFull() bool { return s.x.out.Full() }
+
 // Floor is the lowest score that may still enter the result, for a kind whose highest score is the best.
 func (s *Search) Floor() float64 {
 	order, isBounded := orderAt(s.x.q.Until)
@@ -112,17 +116,23 @@ func (s *Search) Entries(keys index.Range, reverse bool, fn func(fsm.IndexEntry)
 
 // Resident reads the entries of one key, from memory if it can.
 func (s *Search) Resident(read *fsm.ResidentRead) error {
-	x, before := s.x, s.x.storage.Cost().Rows
-	entry, visited, fetched := read.Entry, x.ran.Entries[0], x.ran.Docs
+	entry := read.Entry
 	read.Entry = func(e fsm.IndexEntry) bool { return s.visited() && entry(e) }
-	err := x.storage.Resident(0, s.Index, read)
-	rows := x.storage.Cost().Rows - before
-	s.inMemory += rows - min(rows, x.ran.Entries[0]-visited+x.ran.Docs-fetched)
-	return cmp.Or(x.err, err)
+	err := s.x.storage.Resident(0, s.Index, read)
+	return cmp.Or(s.x.err, err)
 }
 
-// ReadInMemory counts the entries that a selective search has read in a resident copy.
+// ReadInMemory counts, for the plan, the entries that a search has read in a resident copy.
 func (s *Search) ReadInMemory(entries int) { s.inMemory += uint64(entries) }
+
+// ChargeInMemory is like ReadInMemory, and also adds the entries to the rows of the request's cost.
+func (s *Search) ChargeInMemory(entries int) {
+	s.ReadInMemory(entries)
+	s.charged += uint64(entries)
+}
+
+// IsRestricted reports whether access rules or an ID prefix hide documents, on which the result must not depend.
+func (s *Search) IsRestricted() bool { return s.x.q.Rules != nil || s.x.q.In.Prefix != "" }
 
 // visited counts an entry, and reports whether the search may continue.
 func (s *Search) visited() bool {
@@ -143,7 +153,7 @@ func (s *Search) Offer(h Hit) (more bool) {
 	case x.err != nil || x.omits(h.ID):
 	case s.First == 0:
 		s.collect(h)
-	case !h.Scored || s.admits(&h):
+	case !h.Scored || s.Admits(&h):
 		if d, ok := s.fetch(&h); ok && s.push(&d) {
 			x.out.fitResponse()
 		}
@@ -154,8 +164,8 @@ func (s *Search) Offer(h Hit) (more bool) {
 	return x.err == nil
 }
 
-// admits reports whether a hit with a score would enter the top-k.
-func (s *Search) admits(h *Hit) bool {
+// Admits reports whether a hit with a score would enter the top-k.
+func (s *Search) Admits(h *Hit) bool {
 	if !s.Wants(h.Score) {
 		return false
 	}
@@ -274,7 +284,7 @@ func (s *Search) inIDOrder(ctx context.Context) error {
 func (s *Search) report() {
 	x, info := s.x, &s.x.out.Plan
 	cost, name := x.storage.Cost(), s.Index.Spec().Name
-	x.out.Rows, x.out.Bytes = cost.Rows, cost.Bytes
+	x.out.Rows, x.out.Bytes = cost.Rows+s.charged, cost.Bytes
 	info.Indexes, info.How, info.Spent = name, x.q.Rank.Name+" by index", uint64(x.spent())
 	if x.q.Rank.InOrder {
 		info.How += ", best first"

@@ -149,10 +149,9 @@ func (w *windowSearch) openNumbering() error {
 func (w *windowSearch) openLeaf(i int, weight float64, essential bool) error {
 	var others *postingList
 	err := w.scan.Resident(&fsm.ResidentRead{
-		Key:       w.leaves[i].keys.From,
-		Selective: true,
-		New:       func() fsm.Resident { return newPostingList(w.numbers) },
-		Suits:     func(r fsm.Resident) bool { return r.(*postingList).numbers == w.numbers },
+		Key:   w.leaves[i].keys.From,
+		New:   func() fsm.Resident { return newPostingList(w.numbers) },
+		Suits: func(r fsm.Resident) bool { return r.(*postingList).numbers == w.numbers },
 		Copy: func(r fsm.Resident, visible func(placement.PartitionID, string) bool) bool {
 			w.addList(&leafList{postingList: r.(*postingList), leaf: i, essential: essential, visible: visible}, weight)
 			return true

@@ -40,6 +40,11 @@ const levelStep = 0.3352
 // appendCode appends the code of a vector.
 func appendCode(dst []byte, v []float32) []byte {
 	u, norm := rotated(v)
+	return appendRotated(dst, u, norm)
+}
+
+// appendRotated appends the code of a vector, given as its rotated direction and its length.
+func appendRotated(dst []byte, u []float64, norm float64) []byte {
 	half, perStep := len(u)/2, math.Sqrt(float64(len(u)))/levelStep
 	levels := make([]byte, half)
 	var signDot, levelDot, levelSquare float64
@@ -141,24 +146,47 @@ func newProbe(u []float64) *probe {
 		p.weightError += (x - n*p.weightUnit) * (x - n*p.weightUnit)
 	}
 	p.weightError = math.Sqrt(p.weightError)
-	for i := range p.table {
-		column, upper, signs := i/32, i/16%2, i%16
-		sum := 0.0
-		for bit, x := range u[upper*len(u)/2+4*column:][:4] {
-			if x > 0 == (signs>>bit&1 == 1) {
-				sum += 2 * math.Abs(x)
-			}
+	for at := 0; at < len(p.table); at += 16 {
+		column, upper := at/32, at/16%2
+		four := u[upper*len(u)/2+4*column:][:4]
+		var sums [16]float64 // of the elements whose signs agree
+		for _, x := range four {
+			sums[0] += math.Abs(x) - x
 		}
-		p.table[i] = byte(math.Round(sum / p.tableUnit))
+		for signs := uint(1); signs < 16; signs++ {
+			sums[signs] = sums[signs&(signs-1)] + 2*four[bits.TrailingZeros(signs)]
+		}
+		for signs, sum := range sums {
+			p.table[at+signs] = byte(sum/p.tableUnit + 0.5)
+		}
 	}
 	return p
+}
+
+// setCode makes a code the query, for estimate only.
+func (p *probe) setCode(c code) {
+	half, sum := len(c.levels()), 0
+	if p.weights == nil {
+		p.weights = make([]int8, 2*half)
+	}
+	for i, b := range c.levels() {
+		lower, upper := int8(b&15)*2-15, int8(b>>4)*2-15
+		p.weights[i], p.weights[half+i] = lower, upper
+		sum += int(lower + upper)
+	}
+	p.weightUnit, p.offset = c.levelFactor()/2, 7.5*float64(sum)
+}
+
+// estimate estimates the cosine between the query and a code.
+func (p *probe) estimate(c code) float64 {
+	return (float64(dotLevels(c.levels(), p.weights)) - p.offset) * p.weightUnit * c.levelFactor()
 }
 
 // cosine estimates the cosine between the query and a code, and bounds the error. With a spread of 1 the bound
 // always holds. A lower one is the share of the error's length that may point along the query.
 func (p *probe) cosine(c code, spread float64) (estimate, bound float64) {
 	const rounding = 1e-6
-	estimate = (float64(dotLevels(c.levels(), p.weights)) - p.offset) * p.weightUnit * c.levelFactor()
+	estimate = p.estimate(c)
 	own, query := spread*c.levelError(), spread*p.weightError*(1+c.levelError())+rounding
 	// Only the part of the query that is orthogonal to the vector meets the code's error.
 	least := min(max(math.Abs(estimate)-own-query, 0), 1)

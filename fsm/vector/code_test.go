@@ -93,12 +93,13 @@ func TestEstimates(t *testing.T) {
 		var sums, portable [blockRows]uint16
 		for row := range blockRows { // the sum of each row is the bound once
 			least := portable[row]
-			got, want := sumBlock(c.chunks[0].signs, p.table, least, &sums), sumBlockPortable(c.chunks[0].signs, p.table, least, &portable)
+			got := sumBlock(c.loose[0].signs, p.table, least, &sums)
+			want := sumBlockPortable(c.loose[0].signs, p.table, least, &portable)
 			if got != want || sums != portable {
 				t.Errorf("%d dimensions: the sums are %v and %b reach %d, want %v and %b", dimensions, sums, got, least, portable, want)
 			}
 		}
-		for i, r := range c.chunks[0].rows {
+		for i, r := range c.loose[0].rows {
 			estimate := (float64(sums[i])*p.tableUnit + p.tableBase) * float64(r.signFactor)
 			if math.Abs(estimate-cosines[i]) > 5*deviation*float64(r.signError) {
 				t.Errorf("%d dimensions: the signs estimate the cosine %v as %v", dimensions, cosines[i], estimate)

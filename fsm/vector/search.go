@@ -93,11 +93,19 @@ func withValue(object doc.Raw, path string, v doc.Raw) doc.Raw {
 	return append(doc.AppendMapHead(nil, n), fields...)
 }
 
+// results is the part of a scan.Search that scores candidates.
+type results interface {
+	Omits(id string) bool
+	Wants(score float64) bool
+	Offer(scan.Hit) (more bool)
+}
+
 // search is the state of one request. It orders vectors by a value that grows with their score: the cosine,
 // the inner product, or the negative square of the distance.
 type search struct {
 	*ranker
-	scan *scan.Search
+	scan    results
+	sources []source
 
 	filters []*query.Filter // those that an entry's filter fields decide
 	byID    bool            // one of them reads _id
@@ -105,6 +113,7 @@ type search struct {
 
 	signSpread, levelSpread float64 // see probe.cosine; no signSpread: the signs are not used
 	byCosine                bool
+	skipsCells              bool
 
 	// best has lower bounds of the best documents that are known to match, negated. If there are as many as
 	// are wanted, no vector below floor can matter.
@@ -113,7 +122,11 @@ type search struct {
 	floor   float64
 	pending candidates // with upper bounds
 	ended   bool
-	touched byte // keeps the reads that only fill the CPU's cache
+
+	found    int   // candidates
+	compared int   // codes in memory, with the centers
+	rows     []int // a buffer
+	touched  byte  // keeps the reads that only fill the CPU's cache
 }
 
 // Search implements scan.Ranker.
@@ -123,21 +136,14 @@ func (r *ranker) Search(ctx context.Context, to *scan.Search) error {
 			return to.Offer(scan.Hit{Partition: e.Partition, ID: e.ID()})
 		})
 	}
-	s := &search{ranker: r, scan: to, decided: true, levelSpread: 1, wanted: cmp.Or(r.candidates, r.limit), floor: math.Inf(-1)}
-	s.byCosine = r.field.similarity == cosine
-	if r.candidates > 0 && r.field.dimensions > fewDimensions {
-		deviation := 1 / math.Sqrt(float64(r.field.dimensions))
-		s.signSpread, s.levelSpread = signDeviations*deviation, levelDeviations*deviation
-	}
-	for _, f := range []*query.Filter{r.filter, r.parentFilter, to.Filter} {
-		s.addFilter(f)
-	}
+	s := r.newSearch(to, to.Filter, to.IsRestricted())
 	size := codeBytes(r.field.dimensions)
 	err := to.Resident(&fsm.ResidentRead{
 		Key: r.field.key,
 		New: func() fsm.Resident { return newCodes(r.field.dimensions) },
 		Copy: func(c fsm.Resident, visible func(placement.PartitionID, string) bool) bool {
-			return s.scanCodes(ctx, c.(*codes), visible)
+			s.addSource(c.(*codes), visible)
+			return true
 		},
 		Entry: func(e fsm.IndexEntry) bool {
 			if low, high := s.bounds(e.Stored[:size]); high >= s.floor {
@@ -147,10 +153,32 @@ func (r *ranker) Search(ctx context.Context, to *scan.Search) error {
 			return !s.ended
 		},
 	})
-	if err == nil {
-		s.offerPending()
+	if err != nil {
+		return err
 	}
-	return err
+	s.scanSources(ctx)
+	to.ChargeInMemory(s.compared)
+	s.offerPending()
+	return nil
+}
+
+// newSearch prepares a search with a further filter, which may be nil.
+func (r *ranker) newSearch(to results, filter *query.Filter, isRestricted bool) *search {
+	s := &search{ranker: r, scan: to, decided: true, levelSpread: 1, wanted: r.limit, floor: math.Inf(-1)}
+	s.byCosine = r.field.similarity == cosine
+	if r.candidates > 0 && r.field.dimensions > fewDimensions {
+		deviation := 1 / math.Sqrt(float64(r.field.dimensions))
+		s.signSpread, s.levelSpread = signDeviations*deviation, levelDeviations*deviation
+		s.wanted = max(r.candidates, r.limit+spareCandidates)
+		s.skipsCells = !isRestricted
+		if isRestricted { // hidden documents have shaped the cells, so their order should not matter either
+			s.signSpread = s.levelSpread
+		}
+	}
+	for _, f := range []*query.Filter{r.filter, r.parentFilter, filter} {
+		s.addFilter(f)
+	}
+	return s
 }
 
 func (s *search) addFilter(f *query.Filter) {
@@ -230,6 +258,7 @@ func (s *search) consider(p placement.PartitionID, id string, low, high float64,
 	if v == fails || s.scan.Omits(id) {
 		return
 	}
+	s.found++
 	s.pending = append(s.pending, candidate{high, p, id})
 	switch {
 	case v != doesMatch || low <= s.floor:

@@ -1,57 +1,63 @@
 package vector
 
 import (
-	"context"
 	"math"
 	"math/bits"
 
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/placement"
 )
 
-// scanCodes considers the entries in memory whose signs and filter fields allow them to matter.
-func (s *search) scanCodes(ctx context.Context, c *codes, visible func(placement.PartitionID, string) bool) bool {
-	size, verdicts := codeBytes(c.dimensions), make([]verdict, len(c.filters))
-	var room [chunkRows]uint16
-	for _, k := range c.chunks {
-		rows := s.promising(room[:0], k, verdicts)
-		for _, n := range rows { // the CPU overlaps these reads, and would wait for each in the loop below
-			for at := 0; at < min(size, 256); at += 64 {
-				s.touched += k.codes[int(n)*size+at]
-			}
-		}
-		for _, n := range rows {
-			r := &k.rows[n]
-			low, high := s.bounds(k.codes[int(n)*size:][:size])
-			if high < s.floor || verdicts[r.filters] == fails {
-				continue
-			}
-			id, v := string(k.id(int(n))), verdicts[r.filters]
-			if v == unevaluated {
-				if v = s.evaluate(doc.Raw(c.filters[r.filters]), id); !s.byID {
-					verdicts[r.filters] = v
-				}
-			}
-			if v != fails && visible(r.partition, id) {
-				s.consider(r.partition, id, low, high, v)
-			}
-		}
-		if s.ended || ctx.Err() != nil {
-			return false
+// scanChunk considers the entries whose signs and filter fields allow them to matter.
+func (s *search) scanChunk(from *source, k *chunk) {
+	size := codeBytes(from.dimensions)
+	s.compared += len(k.rows)
+	s.rows = s.promising(s.rows[:0], k, from.verdicts)
+	for _, n := range s.rows { // the CPU overlaps these reads, and would wait for each in the loop below
+		for at := 0; at < min(size, 256); at += 64 {
+			s.touched += k.codes[n*size+at]
 		}
 	}
-	return true
+	for _, n := range s.rows {
+		low, high := s.bounds(k.codes[n*size:][:size])
+		if high < s.floor {
+			continue
+		}
+		v := s.verdictOf(from, k, n)
+		if v == fails {
+			continue
+		}
+		partition, id := k.rows[n].partition, string(k.id(n))
+		if from.visible(partition, id) {
+			s.consider(partition, id, low, high, v)
+		}
+	}
+}
+
+// verdictOf evaluates the filters for a row, unless that was done for equal filter fields.
+func (s *search) verdictOf(from *source, k *chunk, n int) verdict {
+	shared := k.rows[n].filters
+	switch {
+	case len(s.filters) == 0:
+		return s.evaluate(nil, "")
+	case shared == 0:
+		return s.evaluate(k.fields(n), string(k.id(n)))
+	case s.byID:
+		return s.evaluate(doc.Raw(from.filters[shared]), string(k.id(n)))
+	case from.verdicts[shared] == unevaluated:
+		from.verdicts[shared] = s.evaluate(doc.Raw(from.filters[shared]), "")
+	}
+	return from.verdicts[shared]
 }
 
 // promising appends the rows of a chunk whose signs allow them to reach the floor, and that are not known to fail the filter.
-func (s *search) promising(rows []uint16, k *chunk, verdicts []verdict) []uint16 {
+func (s *search) promising(rows []int, k *chunk, verdicts []verdict) []int {
 	table, unit, base := s.probe.table, s.probe.tableUnit, s.probe.tableBase
-	blockBytes, bySigns := padded(s.field.dimensions)/8*blockRows, s.signSpread > 0 && !math.IsInf(s.floor, -1)
+	bySigns := s.signSpread > 0 && !math.IsInf(s.floor, -1)
 	var sums [blockRows]uint16
 	for b := range k.blocks {
 		first, found := b*blockRows, uint32(math.MaxUint32)
 		if bySigns {
-			found = sumBlock(k.signs[b*blockBytes:][:blockBytes], table, s.leastSum(&k.blocks[b]), &sums)
+			found = sumBlock(k.block(b), table, s.leastSum(&k.blocks[b]), &sums)
 		}
 		for found &= 1<<min(len(k.rows)-first, blockRows) - 1; found != 0; found &= found - 1 {
 			n := bits.TrailingZeros32(found)
@@ -59,7 +65,7 @@ func (s *search) promising(rows []uint16, k *chunk, verdicts []verdict) []uint16
 			if verdicts[r.filters] == fails || bySigns && (float64(sums[n])*unit+base)*float64(r.signFactor) < s.leastEstimate(s.needed(float64(r.length)), r.signError) {
 				continue
 			}
-			rows = append(rows, uint16(first+n))
+			rows = append(rows, first+n)
 		}
 	}
 	return rows

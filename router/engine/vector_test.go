@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
@@ -137,6 +138,99 @@ func TestVectorSearchIsExact(t *testing.T) {
 			}
 		}
 	}
+}
+
+// revise does the background work of the replicas.
+func (m *vectorModel) revise() {
+	for _, g := range m.Groups {
+		for more := true; more; {
+			var err error
+			more, err = g.Machine.ReviseResidents()
+			if err != nil {
+				m.t.Error(err)
+			}
+		}
+	}
+}
+
+// While writes are merged into the codes in memory, a search at any timestamp equals brute force, and uses them.
+func TestVectorSearchFollowsRevisions(t *testing.T) {
+	m := newVectorModel(t, 200, 20, "euclidean")
+	var past []*api.FindRequest
+	var then [][]string
+	var background sync.WaitGroup
+	defer background.Wait()
+	for round := range 30 {
+		q := m.vector()
+		background.Go(m.revise)
+		if round > 0 {
+			gone := then[round-1][1]
+			delete(m.vectors, gone)
+			m.One("n1", "c", api.WriteItem{Op: api.OpDelete, ID: gone})
+		}
+		m.One("n1", "c", m.put(m.random.IntN(250), m.vector()))
+		m.One("n2", "c", m.put(round%3, q))
+		req, want := m.search(q, 8, 0), m.best(q, "", 8)
+		docs, page, err := m.Find(t.Context(), "n1", req)
+		if err != nil || !slices.Equal(IdsOf(docs), want) {
+			t.Fatalf("round %d: the search finds %v, want %v: %v", round, IdsOf(docs), want, err)
+		}
+		req.AtTime, req.Explain = page.Time, true
+		past, then = append(past, req), append(then, want)
+		background.Wait()
+
+		i := m.random.IntN(len(past))
+		docs, page, err = m.Find(t.Context(), "n1", past[i])
+		if err != nil || !slices.Equal(IdsOf(docs), then[i]) {
+			t.Fatalf("round %d: a search in the past finds %v, want %v: %v", round, IdsOf(docs), then[i], err)
+		}
+		if plans := fmt.Sprint(page.Uses); strings.Count(plans, "codes in memory") != len(m.Groups) {
+			t.Fatalf("round %d: a search at the time of round %d has the plans %s", round, i, plans)
+		}
+	}
+}
+
+// Once the codes are clustered, an approximate search reads a part of them, unless documents are hidden from it.
+func TestVectorSearchSkipsCells(t *testing.T) {
+	const documents, topics = 6000, 60
+	m := &vectorModel{NewFakeCluster(t, 1, 1), t, rand.New(rand.NewPCG(1, 1)), 20, "cosine", map[string][]float64{}}
+	var centers [][]float64
+	for range topics {
+		centers = append(centers, m.vector())
+	}
+	for from := 0; from < documents; from += 2000 {
+		req := &api.WriteRequest{Collection: "c"}
+		for i := from; i < from+2000; i++ {
+			v := m.vector()
+			for j, x := range centers[i%topics] {
+				v[j] = float64(float32(x + v[j]/4))
+			}
+			req.Items = append(req.Items, m.put(i, v))
+		}
+		if _, err := m.Write("n1", req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.CreateIndex(t, "c", vectorIndex(t, m.dimensions, m.similarity))
+	check := func(name, prefix string, candidates int, readsAll bool) {
+		req := m.search(centers[0], 5, candidates)
+		req.Prefix = prefix
+		docs, page, err := m.Find(t.Context(), "n1", req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if prefix == "" && !slices.Equal(IdsOf(docs), m.best(centers[0], "", 5)) {
+			t.Errorf("%s finds %v", name, IdsOf(docs))
+		}
+		if readsAll && page.Cost.Keys < documents || !readsAll && page.Cost.Keys > documents/2 {
+			t.Errorf("%s reads %d entries", name, page.Cost.Keys)
+		}
+	}
+	check("the first search", "", 20, true)
+	m.revise()
+	check("a later search", "", 20, false)
+	check("an exact search", "", 0, true)
+	check("a search with a prefix", "1", 20, true)
 }
 
 func TestVectorSearchRecall(t *testing.T) {

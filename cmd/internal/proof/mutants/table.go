@@ -194,6 +194,7 @@ var (
 	smallFinds      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestSmallFind", seconds: 10}
 	columnChanges   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFollowChanges$", seconds: 10}
 	columnParts     = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsOfLargePartitions$", seconds: 10}
+	vectorsRevised  = catcher{ring: "unit", pkg: "router/engine", run: "^TestVectorSearchFollowsRevisions$", seconds: 20}
 	vectorsExact    = catcher{ring: "unit", pkg: "router/engine", run: "^TestVectorSearchIsExact$", seconds: 20}
 	columnIndexes   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFromIndex$", seconds: 10}
 	jobGoesOn       = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobGoesOn$", seconds: 30}
@@ -317,7 +318,9 @@ var table = []row{
 	{mutant.ColumnsForwardOnly, "a read takes a later column as it is", columnChanges, `the sums are`, 3},
 	{mutant.ColumnsChangesCut, "of many changes only the first are brought into columns", columnChanges, `the sums are`, 3},
 	{mutant.ResidentStale, "the codes in memory do not learn which entries were written", vectorsExact, `the search finds`, 3},
-	{mutant.ResidentTimeless, "the codes in memory serve a read from before they were built", vectorsExact, `a search in the past finds`, 3},
+	{mutant.MergeMissesRewrite, "a merged entry is not listed again", vectorsRevised, `the search finds`, 1},
+	{mutant.MergeForgetsPast, "an earlier read sees a merge", vectorsRevised, `a search in the past finds`, 1},
+	{mutant.ResidentTimeless, "the codes in memory serve a read from before they were built", vectorsRevised, `a search in the past finds`, 1},
 	{mutant.ColumnOfPart, "a read that ends inside a partition leaves a column", columnParts, `the sums are`, 3},
 	{mutant.ColumnOfSome, "a sparse or partial index makes columns", columnIndexes, `the sums are`, 3},
 	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobGoesOn, `another order than before`, 3},
