@@ -50,7 +50,10 @@ func (v value) fail(format string, args ...any) {
 }
 
 func (v value) child(name string, raw doc.Raw) value {
-	return value{raw, strings.TrimPrefix(fmt.Sprintf("%s.%.80s", v.path, name), "."), v.first}
+	if len(name) > 80 {
+		name = fmt.Sprintf("%.80s", name)
+	}
+	return value{raw, strings.TrimPrefix(v.path+"."+name, "."), v.first}
 }
 
 func (v value) field(name string) value {
@@ -92,7 +95,10 @@ func (v value) object(names ...string) value {
 
 // one returns the only one of some fields that an object has.
 func (v value) one(names ...string) (name string, field value) {
-	found := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !v.field(name).present() })
+	found := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		raw, _ := doc.Field(v.raw, name) // without a path, which would be allocated
+		return !value{raw: raw}.present()
+	})
 	if len(found) != 1 {
 		v.fail("must have exactly one of %s", strings.Join(names, ", "))
 		return "", v

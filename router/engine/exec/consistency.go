@@ -41,7 +41,7 @@ func chooseConsistency(q *api.FindRequest) consistency {
 		return snapshot
 	case q.Narrow:
 		return validatedAtCommit
-	case q.NoCursor && q.AtTime == 0:
+	case q.NoCursor && q.AtTime == 0 && !ranksAtSnapshot(q.Rank):
 		return validated
 	}
 	return snapshot

@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -61,6 +62,12 @@ func (f *findExecution) parseRank(o query.Options) *api.Error {
 	}
 	return nil
 }
+
+// ranksAtSnapshot reports whether a request's Rank, which is not validated yet, is a $search. An optimistic
+// attempt would fail at its statistics (scan.Search.Total).
+func ranksAtSnapshot(rank []byte) bool { return bytes.HasPrefix(rank, searchHead) }
+
+var searchHead = doc.AppendString(doc.AppendMapHead(nil, 1), "$search")
 
 // byScore stands for the sort of a find in rank order.
 var byScore, _ = doc.FromJSON([]byte(`{"score": {"$meta": "score"}}`))
