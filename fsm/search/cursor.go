@@ -250,7 +250,7 @@ func (q *hitQueue) add(d docKey, score float64) bool {
 }
 
 func (q *hitQueue) flush() {
-	slices.SortFunc(q.hits, func(a, b scan.Hit) int { return cmp.Or(cmp.Compare(b.Score, a.Score), strings.Compare(a.ID, b.ID)) })
+	slices.SortFunc(q.hits, compareHits)
 	for _, h := range q.hits {
 		q.failed = q.failed || !q.search.Offer(h)
 	}

@@ -19,6 +19,8 @@ type postingList struct {
 	impacts  []impact
 	impactOf map[impact]uint32 // until it is sealed
 
+	storesScores bool // it is of a text index
+
 	sealed sync.Once
 	blocks []block
 }
@@ -29,7 +31,8 @@ type listed uint64
 func (p listed) document() uint32 { return uint32(p >> 32) }
 func (p listed) impact() uint32   { return uint32(p) }
 
-// impact is what a posting's score depends on.
+// impact is what a posting's score depends on. In a text index, count has the bits of the score, which are in
+// the same order as the scores.
 type impact struct{ count, length uint64 }
 
 // block is the postings of one window.
@@ -39,14 +42,18 @@ type block struct {
 	best     []uint32 // impacts, one of which has the highest score whatever the average length is
 }
 
-func newPostingList(numbers *numbering) *postingList {
-	return &postingList{numbers: numbers, impactOf: map[impact]uint32{}}
+func newPostingList(numbers *numbering, storesScores bool) *postingList {
+	return &postingList{numbers: numbers, impactOf: map[impact]uint32{}, storesScores: storesScores}
 }
 
 // Add implements fsm.Resident.
 func (l *postingList) Add(e *fsm.IndexEntry) {
 	var of impact
-	of.count, of.length, _ = readPosting(e.Stored)
+	if !l.storesScores {
+		of.count, of.length, _ = readPosting(e.Stored)
+	} else if len(e.Stored) == 8 {
+		of.count = binary.BigEndian.Uint64(e.Stored)
+	}
 	number, known := l.impactOf[of]
 	if !known {
 		number = uint32(len(l.impacts))

@@ -31,6 +31,8 @@ type ranker struct {
 	leaves    []leaf
 	hasPhrase bool
 	highlight *highlighter // nil: none
+
+	storesScores bool // it stands for a $text query, whose postings have their scores
 }
 
 // compile validates a query, and looks its terms up. x is nil if there is no index.
@@ -142,6 +144,9 @@ func (r *ranker) newCandidate() *candidate {
 // evaluate returns a score with the precision of MongoDB's.
 func (r *ranker) evaluate(c *candidate) (float64, match) {
 	score, m := r.root(c)
+	if r.storesScores {
+		return score, m
+	}
 	return float64(float32(min(score, math.MaxFloat32))), m
 }
 

@@ -68,6 +68,17 @@ func termScorer(leaf int, s bm25) scorer {
 	}
 }
 
+// storedScorer scores a term of a text index, in a windowSearch only. A share is the score itself.
+func storedScorer(leaf int) scorer {
+	return func(c *candidate) (float64, match) {
+		if c.shares != nil {
+			return c.shares[leaf], c.has[leaf]
+		}
+		bits, _, _ := readPosting(c.payloads[leaf]) // see impact
+		return math.Float64frombits(bits), c.has[leaf]
+	}
+}
+
 // presence gives every document with a posting the score 1.
 func presence(leaf int) scorer {
 	return func(c *candidate) (float64, match) { return 1, c.has[leaf] }

@@ -160,7 +160,32 @@ func newTextRanker(spec doc.Raw, x *index.Index, _ scan.Statistics, o query.Opti
 	return r, nil
 }
 
+// Search implements scan.Ranker.
 func (r *textRanker) Search(ctx context.Context, s *scan.Search) error {
+	// The value of a prefix field could begin with keyNumbering.
+	if r.otherwise == nil && r.kind.prefix == 0 {
+		ok, err := r.sumOfTerms().searchWindows(ctx, s)
+		if ok || err != nil {
+			return err
+		}
+	}
+	return r.searchCursors(ctx, s)
+}
+
+// sumOfTerms returns the query's score in the form that a windowSearch takes.
+func (r *textRanker) sumOfTerms() *ranker {
+	sum := &ranker{storesScores: true}
+	var terms []scorer
+	for i, keys := range r.keys {
+		sum.leaves = append(sum.leaves, leaf{keys: keys})
+		terms = append(terms, storedScorer(i))
+	}
+	sum.root = anyOf(terms)
+	return sum
+}
+
+// searchCursors reads all entries of the terms.
+func (r *textRanker) searchCursors(ctx context.Context, s *scan.Search) error {
 	all, queue := newCursors(s, r.keys), hitQueue{search: s}
 	defer all.close()
 	for m := newMerge(all); len(m) > 0 && !queue.failed && ctx.Err() == nil; {

@@ -20,6 +20,9 @@ import (
 // leaf times the share of that leaf's highest score which the document reaches. The search adds up this bound for
 // one window of documents at a time, the window with the highest bound first. It evaluates the query only for the
 // documents whose bound reaches the top-k, and ends at the first window whose bound does not.
+//
+// Reading a document costs more than a window does. So a first pass only lists the best hits, and then reads them.
+// If the filter has rejected some, a second pass reads the following hits as it finds them.
 type windowSearch struct {
 	*ranker
 	scan    *scan.Search
@@ -27,9 +30,11 @@ type windowSearch struct {
 	base    float64 // the constant of the bound
 	windows []window
 
-	queue     hitQueue
-	candidate *candidate
-	pending   bounded
+	best         shortlist // of the first pass
+	isSecondPass bool
+	queue        hitQueue
+	candidate    *candidate
+	pending      bounded
 }
 
 // maxWindowLeaves bounds the leaves of such a search, whose weights take a quadratic number of steps.
@@ -79,12 +84,24 @@ func (r *ranker) searchWindows(ctx context.Context, s *scan.Search) (ok bool, er
 		}
 	}
 	slices.SortFunc(w.windows, func(a, b window) int { return cmp.Compare(b.bound, a.bound) })
+	w.best = newShortlist(s.First)
+	w.pass(ctx)
+	w.queue.hits = slices.Clone(w.best.hits)
+	w.queue.flush()
+	if len(w.best.hits) == s.First && !s.IsFull() {
+		w.isSecondPass = true
+		w.pass(ctx)
+	}
+	return true, ctx.Err()
+}
+
+// pass searches the windows that can reach the top-k.
+func (w *windowSearch) pass(ctx context.Context) {
 	sums := windowSums.Get().(*[windowSize]float32)
 	defer windowSums.Put(sums)
 	for i := 0; i < len(w.windows) && w.windows[i].bound >= w.floor() && !w.queue.failed && ctx.Err() == nil; i++ {
 		w.searchWindow(&w.windows[i], sums)
 	}
-	return true, ctx.Err()
 }
 
 // weigh sets the constant of the bound, and returns the weights. A weight is the slope of the score where its
@@ -125,7 +142,11 @@ func (w *windowSearch) essentialLeaves() []bool {
 
 // floor is the least sum of a document that may still enter the result.
 func (w *windowSearch) floor() float64 {
-	floor := w.scan.Floor() - w.base*roundingRoom
+	floor := w.scan.Floor()
+	if !w.isSecondPass {
+		floor = max(floor, w.best.last.Score)
+	}
+	floor -= w.base * roundingRoom
 	if mutant.On(mutant.SearchSkipsTooMuch) {
 		floor *= 2
 	}
@@ -150,7 +171,7 @@ func (w *windowSearch) openLeaf(i int, weight float64, essential bool) error {
 	var others *postingList
 	err := w.scan.Resident(&fsm.ResidentRead{
 		Key:   w.leaves[i].keys.From,
-		New:   func() fsm.Resident { return newPostingList(w.numbers) },
+		New:   func() fsm.Resident { return newPostingList(w.numbers, w.storesScores) },
 		Suits: func(r fsm.Resident) bool { return r.(*postingList).numbers == w.numbers },
 		Copy: func(r fsm.Resident, visible func(placement.PartitionID, string) bool) bool {
 			w.addList(&leafList{postingList: r.(*postingList), leaf: i, essential: essential, visible: visible}, weight)
@@ -158,7 +179,7 @@ func (w *windowSearch) openLeaf(i int, weight float64, essential bool) error {
 		},
 		Entry: func(e fsm.IndexEntry) bool {
 			if others == nil {
-				others = newPostingList(w.numbers)
+				others = newPostingList(w.numbers, w.storesScores)
 			}
 			others.Add(&e)
 			return true
@@ -177,7 +198,9 @@ func (w *windowSearch) addList(l *leafList, weight float64) {
 	l.bounds = make([]float32, len(l.impacts))
 	for i, of := range l.impacts {
 		l.bounds[i] = least
-		if scorer.averageLength > 0 { // it is a term
+		if l.storesScores {
+			l.bounds[i] += float32(weight * math.Float64frombits(of.count))
+		} else if scorer.averageLength > 0 { // it is a term
 			l.bounds[i] += float32(scorer.score(float64(of.count), of.length))
 		}
 	}
@@ -200,31 +223,48 @@ func (w *windowSearch) searchWindow(in *window, sums *[windowSize]float32) {
 	if !slices.ContainsFunc(in.blocks, func(b leafBlock) bool { return b.list.essential }) {
 		return
 	}
+	for _, b := range in.blocks {
+		w.scan.ReadInMemory(len(b.postings))
+	}
+	floor := float32(max(w.floor(), math.SmallestNonzeroFloat32))
+	w.pending = in.appendReaching(w.pending[:0], floor, sums)
+	heap.Init(&w.pending)
+	for len(w.pending) > 0 && float64(w.pending[0].sum) >= w.floor() && !w.queue.failed {
+		w.offer(in, w.pending[0].document)
+		heap.Pop(&w.pending)
+	}
+	w.best.trim()
+	w.queue.flush()
+}
+
+// appendReaching appends the documents of the essential lists whose bound reaches a floor.
+func (in *window) appendReaching(dst bounded, floor float32, sums *[windowSize]float32) bounded {
+	if len(in.blocks) == 1 { // there is nothing to add up
+		bounds := in.blocks[0].list.bounds
+		for _, p := range in.blocks[0].postings {
+			if bound := bounds[p.impact()]; bound >= floor {
+				dst = append(dst, boundedDocument{bound, p.document()})
+			}
+		}
+		return dst
+	}
 	clear(sums[:])
 	for _, b := range in.blocks {
 		bounds := b.list.bounds
 		for _, p := range b.postings {
 			sums[p.document()%windowSize] += bounds[p.impact()]
 		}
-		w.scan.ReadInMemory(len(b.postings))
 	}
-	floor := float32(max(w.floor(), math.SmallestNonzeroFloat32))
-	w.pending = w.pending[:0]
 	for _, b := range in.blocks {
 		for i := 0; i < len(b.postings) && b.list.essential; i++ {
 			document := b.postings[i].document()
 			if sum := &sums[document%windowSize]; *sum >= floor {
-				w.pending = append(w.pending, boundedDocument{*sum, document})
+				dst = append(dst, boundedDocument{*sum, document})
 				*sum = 0
 			}
 		}
 	}
-	heap.Init(&w.pending)
-	for len(w.pending) > 0 && float64(w.pending[0].sum) >= w.floor() && !w.queue.failed {
-		w.offer(in, w.pending[0].document)
-		heap.Pop(&w.pending)
-	}
-	w.queue.flush()
+	return dst
 }
 
 // offer evaluates the query for a document.
@@ -238,7 +278,13 @@ func (w *windowSearch) offer(in *window, document uint32) {
 			c.payloads[l.leaf] = l.impacts[p.impact()].appendPayload(c.payloads[l.leaf][:0])
 		}
 	}
-	if score, m := w.evaluate(c); m == yes {
+	score, m := w.evaluate(c)
+	hit := scan.Hit{Partition: d.partition, ID: d.id, Score: score, Scored: true}
+	switch {
+	case m != yes || !w.scan.Admits(&hit):
+	case !w.isSecondPass:
+		w.best.add(hit)
+	case !w.best.covers(hit):
 		w.queue.add(d, score)
 	}
 }

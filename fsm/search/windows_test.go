@@ -108,6 +108,9 @@ func TestWindowsAreSkipped(t *testing.T) {
 	if got := c.search(spec, api.FindRequest{Limit: 4}); len(got) != 4 || got[2].id != "0" || got[3].id != "1" {
 		t.Errorf("ties are not in the order of their IDs: %v", got)
 	}
+	if _, cost, err := c.find(api.FindRequest{Rank: q.Rank, Limit: 10}); err != nil || cost.Docs != 10 {
+		t.Errorf("the best 10 cost %+v: %v", cost, err)
+	}
 }
 
 // TestSearchVersions: what an index of version 2 lacks, one of version 3 finds.
@@ -158,5 +161,47 @@ func TestFoldingAnalyzer(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "finalize") {
 			t.Errorf("version %d at level 4: %v", version, err)
 		}
+	}
+}
+
+// TestTextByScoreSkips: $text in rank order gives the results of the stored entries, without reading them.
+func TestTextByScoreSkips(t *testing.T) {
+	rng := rand.New(rand.NewPCG(3, 3))
+	words := func(most int) (text string) {
+		for range 1 + rng.IntN(most) {
+			text += fmt.Sprintf("w%d ", rng.IntN(1+rng.IntN(30)))
+		}
+		return text
+	}
+	body := func(int) string { return fmt.Sprintf(`{"a":%q,"b":%q,"n":%d}`, words(3), words(12), rng.IntN(4)) }
+	c := newCorpus(t, 2, textIndex(t, `{"weights":{"a":7}}`, "a", "b"))
+	c.load(400, body)
+	past, byScore := c.put("0", body(0)).Time, Value(t, `{"s":{"$meta":"textScore"}}`)
+	for range 100 {
+		text := words(4) + []string{"", "", "-w1", `"w0 w2"`}[rng.IntN(4)]
+		q := api.FindRequest{Prefix: []string{"", "", "1"}[rng.IntN(3)], AtTime: past * uint64(rng.IntN(5)/4)}
+		q.Filter = Value(t, fmt.Sprintf(`{"$text":{"$search":%q},"n":{"$gte":%d}}`, text, rng.IntN(4)))
+		want, _, err := c.find(q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		slices.SortStableFunc(want, func(a, b hit) int { return cmp.Compare(b.score, a.score) })
+		q.Sort, q.Limit = byScore, uint64(1+rng.IntN(8))
+		q.NoCursor = rng.IntN(2) == 0
+		if !q.NoCursor {
+			q.MaxDocs = 3
+		}
+		want = want[:min(int(q.Limit), len(want))]
+		if got, _, err := c.find(q); err != nil || !slices.Equal(got, want) {
+			t.Fatalf("%s with a limit: %v, %v, want\n%v", text, got, err, want)
+		}
+		if len(want) > 0 {
+			c.put(want[0].id, []string{"", body(0)}[rng.IntN(2)])
+		}
+	}
+	c.load(400, func(i int) string { return fmt.Sprintf(`{"a":"common %s"}`, words(20)) })
+	_, cost, err := c.find(api.FindRequest{Filter: Value(t, `{"$text":{"$search":"common"}}`), Sort: byScore, Limit: 3})
+	if err != nil || cost.Keys > 100 {
+		t.Errorf("the best 3 of 400 cost %+v: %v", cost, err)
 	}
 }
