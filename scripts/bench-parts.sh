@@ -130,6 +130,22 @@ part_vectors() {
     CITIES=${CITIES:-$PWD/testdata/cities.ndjson.gz} scripts/compare/vectors.sh
 }
 
+# vector search in 100,000 and 1,000,000 vectors, beside pgvector (SCIFACT)
+part_neighbors() {
+    need python3
+    need_var SCIFACT "the folder of SciFact in BEIR's layout"
+    if [ -z "${PG_BIN:-}" ]; then
+        PG_BIN=$(conda_install pgvector postgresql pgvector && dirname "$(command -v pg_ctl)")
+    fi
+    PG_BIN=$PG_BIN CITIES=${CITIES:-$PWD/testdata/cities.ndjson.gz} STEPS=growth NODES=${NODES:-1} \
+        CACHE_MIB=${CACHE_MIB:-4096} scripts/compare/vectors.sh
+}
+
+# the recall of a vector search and the codes that it compares, without a server
+part_cells() {
+    measure fsm/vector Cells -benchtime 500x
+}
+
 # the CPU time of an insert with and without a schema
 part_schemas() {
     measure cmd/internal/cli SchemaInsertCost

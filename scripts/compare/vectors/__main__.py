@@ -8,9 +8,10 @@ from pathlib import Path
 from orders.clusters import Idb
 from orders.settings import ComparisonError, from_environment
 
-from . import hybrid, nearest, store
+from . import growth, hybrid, nearest, store
 
-STEPS = ["langchain", "hybrid", "nearest"]
+DEFAULT_STEPS = ["langchain", "hybrid", "nearest"]
+STEPS = [*DEFAULT_STEPS, "growth"]
 
 
 def required(name: str) -> Path:
@@ -21,10 +22,11 @@ def required(name: str) -> Path:
 
 def main() -> bool:
     settings = from_environment()
-    steps = settings.steps or STEPS
+    steps = settings.steps or DEFAULT_STEPS
     if unknown := set(steps) - set(STEPS):
         raise ComparisonError(f"STEPS has {sorted(unknown)}: want some of {STEPS}")
     cache = Path(os.environ.get("EMBEDDINGS") or settings.workdir / "run" / "embeddings")
+    size = int(os.environ.get("VECTORS") or 0)
     met = True
     with ExitStack() as stack:
         idb = Idb(settings, stack)
@@ -33,10 +35,13 @@ def main() -> bool:
             store.check(idb.client)
         if "hybrid" in steps:
             met &= hybrid.measure(idb.client, required("SCIFACT"), cache)
+        if "growth" in steps:
+            kinds, queries = nearest.embed(required("SCIFACT"), required("CITIES"), cache)
+            data = nearest.Data(growth.blended(kinds, size or 1_000_000), queries)
+            met &= growth.compare(idb, required("PG_BIN"), data)
         if "nearest" in steps:
-            data = nearest.load(
-                required("SCIFACT"), required("CITIES"), cache, int(os.environ.get("VECTORS") or 100_000)
-            )
+            kinds, queries = nearest.embed(required("SCIFACT"), required("CITIES"), cache)
+            data = nearest.Data(nearest.shuffled(kinds, size or nearest.FULL_SIZE), queries)
             met &= nearest.compare(idb, required("PG_BIN"), data, stack)
     return met
 

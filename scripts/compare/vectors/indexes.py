@@ -10,7 +10,7 @@ from pymongo.operations import SearchIndexModel
 
 from .embeddings import DIMENSIONS, Vectors
 
-BUILD_SECONDS = 600
+BUILD_SECONDS = 3600
 
 
 def packed(vector: Vectors) -> Binary:

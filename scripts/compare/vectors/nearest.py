@@ -7,7 +7,7 @@ import urllib.request
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 
 import numpy as np
@@ -22,7 +22,9 @@ FULL_SIZE = 100_000
 CLAIMS, CITIES = 200, 100  # queries of each kind
 TAGS = 100  # a vector's tag is its number modulo this, so one tag selects 1 %
 RECALL = 0.95
-WIDTHS = (10, 20, 40, 80, 160, 320, 640)  # each system is judged by the first that has enough recall
+BATCH = 5000
+SETTLED_SECONDS = 3
+WIDTHS = (10, 20, 40, 80, 160, 320, 640, 1000)  # each system is judged by the first that has enough recall
 
 Search = Callable[[Vectors, int | None], list[int]]  # a query and a tag, if it has a filter
 
@@ -32,6 +34,11 @@ class Data:
     vectors: Vectors
     queries: Vectors
 
+    @cached_property
+    def tenth_scores(self) -> list[float]:
+        """For each query, the tenth highest cosine without a filter."""
+        return [tenth_score(self.vectors, query) for query in self.queries]
+
 
 @dataclass(frozen=True)
 class Result:
@@ -39,8 +46,12 @@ class Result:
     median_ms: float
 
 
-def load(scifact: Path, cities: Path, cache: Path, size: int) -> Data:
-    """Returns SciFact's sentences, filled up with cities. The queries are claims and other cities."""
+def tenth_score(vectors: Vectors, query: Vectors) -> float:
+    return float(np.partition(vectors @ query, -10)[-10])
+
+
+def embed(scifact: Path, cities: Path, cache: Path) -> tuple[list[Vectors], Vectors]:
+    """Returns SciFact's sentences and about as many cities, and the queries: claims and other cities."""
     sentences, towns = embeddings.sentences(scifact), embeddings.descriptions(cities)
     vectors = [
         embeddings.embedded(sentences, cache / "sentences.f32"),
@@ -50,7 +61,11 @@ def load(scifact: Path, cities: Path, cache: Path, size: int) -> Data:
         embeddings.embedded(embeddings.claims(scifact), cache / "claims.f32")[:CLAIMS],
         embeddings.embedded(towns[-CITIES:], cache / "city-queries.f32"),
     ]
-    return Data(np.random.default_rng(1).permutation(np.concatenate(vectors))[:size], np.concatenate(queries))
+    return vectors, np.concatenate(queries)
+
+
+def shuffled(kinds: list[Vectors], size: int) -> Vectors:
+    return np.random.default_rng(1).permutation(np.concatenate(kinds))[:size]
 
 
 def measure(name: str, search: Search, data: Data, filtered: bool) -> Result:
@@ -62,9 +77,8 @@ def measure(name: str, search: Search, data: Data, filtered: bool) -> Result:
         found.append(search(query, tag))
         seconds.append(time.perf_counter() - start)
     hits = 0
-    for query, tag, ids in zip(data.queries, tags, found[len(tags) :], strict=True):
-        eligible = data.vectors if tag is None else data.vectors[tag::TAGS]
-        tenth = np.sort(eligible @ query)[-10]
+    for n, (query, tag, ids) in enumerate(zip(data.queries, tags, found[len(tags) :], strict=True)):
+        tenth = data.tenth_scores[n] if tag is None else tenth_score(data.vectors[tag::TAGS], query)
         hits += sum(1 for i in set(ids) if tag in (None, i % TAGS) and data.vectors[i] @ query >= tenth - 1e-6)
     timed = sorted(seconds[len(tags) :])
     result = Result(hits / 10 / len(tags), 1000 * statistics.median(timed))
@@ -79,9 +93,9 @@ def measure(name: str, search: Search, data: Data, filtered: bool) -> Result:
 def load_idb(idb: Idb, data: Data) -> Callable[[int], Search]:
     """Returns the search with a number of candidates."""
     collection = idb.client.vectors.items
-    collection.insert_many(
-        {"_id": i, "tag": i % TAGS, "embedding": indexes.packed(v)} for i, v in enumerate(data.vectors)
-    )
+    for first in range(0, len(data.vectors), BATCH):
+        batch = enumerate(data.vectors[first : first + BATCH], first)
+        collection.insert_many({"_id": i, "tag": i % TAGS, "embedding": indexes.packed(v)} for i, v in batch)
     start = time.monotonic()
     indexes.create_vector_index(collection, "tag")
     print(f"idb built its index in {time.monotonic() - start:.1f} s")
@@ -90,7 +104,20 @@ def load_idb(idb: Idb, data: Data) -> Callable[[int], Search]:
         stage = indexes.vector_search(query, 10, candidates, None if tag is None else {"tag": tag})
         return [d["_id"] for d in collection.aggregate([stage, {"$project": {"_id": 1}}])]
 
+    start = time.monotonic()
+    for query in data.queries[:30]:  # the driver chooses nodes at random
+        search(10, query, None)
+    await_clustering(idb)
+    print(f"idb loaded and clustered its codes in about {time.monotonic() - start - SETTLED_SECONDS:.0f} s")
     return lambda candidates: partial(search, candidates)
+
+
+def await_clustering(idb: Idb) -> None:
+    """Waits until the memory of the codes stops changing."""
+    before = None
+    while (now := [codes_mib(idb, node) for node in idb.nodes]) != before:
+        before = now
+        time.sleep(SETTLED_SECONDS)
 
 
 class PackedVector(psycopg.adapt.Dumper):
@@ -127,31 +154,43 @@ def load_postgres(pg: psycopg.Connection[tuple[int]], data: Data) -> Search:
     return search
 
 
-def codes_mib(idb: Idb) -> float:
-    """Returns the memory that the codes take on the first node."""
-    with urllib.request.urlopen(f"http://{HOST}:{idb.HTTP_PORT + 1}/metrics") as response:
+def codes_mib(idb: Idb, node: int = 1) -> float:
+    """Returns the memory that the codes take on a node."""
+    with urllib.request.urlopen(f"http://{HOST}:{idb.HTTP_PORT + node}/metrics") as response:
         return (
             sum(float(line.split()[-1]) for line in response.read().decode().splitlines() if '"vector_codes"' in line)
             / 2**20
         )
 
 
+def print_heading(data: Data) -> None:
+    print(f"\n{len(data.vectors):,} vectors, {len(data.queries)} queries\n")
+    print("| System | Filter | Recall@10 | Median (ms) | p99 (ms) |\n|---|---|---|---|---|")
+
+
+def measure_both(
+    ours: Callable[[int], Search], theirs: Search, pg: psycopg.Connection[tuple[int]], data: Data, filtered: bool
+) -> tuple[Result, Result]:
+    """Returns the first results of idb and of pgvector that have enough recall, or else the last ones."""
+    for width in WIDTHS:
+        own = measure(f"idb, numCandidates {width}", ours(width), data, filtered)
+        if own.recall >= RECALL:
+            break
+    for width in WIDTHS:
+        pg.execute(f"SET hnsw.ef_search = {width}")
+        other = measure(f"pgvector, ef_search {width}", theirs, data, filtered)
+        if other.recall >= RECALL:
+            break
+    return own, other
+
+
 def compare(idb: Idb, programs: Path, data: Data, stack: ExitStack) -> bool:
     pg = start_postgres(programs, stack)
     ours, theirs = load_idb(idb, data), load_postgres(pg, data)
-    print(f"\n{len(data.vectors):,} vectors, {len(data.queries)} queries\n")
-    print("| System | Filter | Recall@10 | Median (ms) | p99 (ms) |\n|---|---|---|---|---|")
+    print_heading(data)
     met = True
     for filtered, ratio in ((False, 2), (True, 1)):
-        for width in WIDTHS:
-            own = measure(f"idb, numCandidates {width}", ours(width), data, filtered)
-            if own.recall >= RECALL:
-                break
-        for width in WIDTHS:
-            pg.execute(f"SET hnsw.ef_search = {width}")
-            other = measure(f"pgvector, ef_search {width}", theirs, data, filtered)
-            if other.recall >= RECALL:
-                break
+        own, other = measure_both(ours, theirs, pg, data, filtered)
         met &= own.recall >= RECALL and own.median_ms <= ratio * other.median_ms
     pg.execute("CREATE INDEX ON items (tag)")
     measure("pgvector, with a B-tree on the tag", theirs, data, True)
