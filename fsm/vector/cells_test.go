@@ -177,7 +177,7 @@ func TestRecallWithCells(t *testing.T) {
 			c.add(next())
 		}
 		c.settle()
-		queries := draw(next, 40)
+		queries := draw(next, testutil.Rounds(40, 10))
 		for _, similarity := range []string{cosine, dotProduct, euclidean} {
 			c.definition.vectors[0].similarity = similarity
 			for _, req := range []request{{limit: 1, candidates: 1}, {limit: 10, candidates: 10}} {

@@ -156,6 +156,15 @@ func (m *vectorModel) revise() {
 // While writes are merged into the codes in memory, a search at any timestamp equals brute force, and uses them.
 func TestVectorSearchFollowsRevisions(t *testing.T) {
 	m := newVectorModel(t, 200, 20, "euclidean")
+	first := m.vector()
+	early := m.search(first, 1, 0) // from before the codes are loaded
+	early.AtTime = m.One("n1", "c", m.put(0, first)).Time
+	m.One("n1", "c", api.WriteItem{Op: api.OpDelete, ID: "0000"})
+	delete(m.vectors, "0000")
+	if got, _, _ := m.All(t, early); !slices.Equal(got, []string{"0000"}) {
+		t.Fatalf("a search in the past finds %v", got)
+	}
+
 	var past []*api.FindRequest
 	var then [][]string
 	var background sync.WaitGroup
