@@ -625,6 +625,7 @@ func (a *applier) commit() error {
 	a.m.mu.Lock()
 	a.m.meta, a.m.audit = a.meta, a.audit
 	for k, c := range a.dirty {
+		a.m.sums.replace(k, a.m.counts[k], c)
 		if c == (counts{}) {
 			delete(a.m.counts, k)
 			delete(a.m.ripe, k)

@@ -205,13 +205,13 @@ func (m *Machine) superseded(v *view, from countKey) []countKey {
 	defer m.mu.RUnlock()
 	var keys []countKey
 	leaving := m.departing.Load()
-	for k, c := range m.counts {
+	for k := range m.sums.superseded {
 		if leaving != nil && leaving.p == k.partition {
 			continue
 		}
 		_, owned := v.since[k.partition]
 		horizon := v.horizons.Get(k.collection)
-		if owned && c.rows > c.docs && horizon != 0 && m.ripe[k] <= horizon && k.compare(from) >= 0 {
+		if owned && horizon != 0 && m.ripe[k] <= horizon && k.compare(from) >= 0 {
 			keys = append(keys, k)
 		}
 	}

@@ -212,6 +212,7 @@ func (r *replica) verify() {
 			r.t.Fatalf("%+v: kept %+v, there are %+v", k, c, got[k])
 		}
 	}
+	r.verifySums()
 	if len(got) != len(r.counts) {
 		r.t.Fatalf("kept counts of %d, there are %d", len(r.counts), len(got))
 	}

@@ -60,6 +60,9 @@ type EntrySweep struct {
 	rest []byte
 }
 
+// AtStart reports whether the sweep has all indexes before it.
+func (s *EntrySweep) AtStart() bool { return s.index == 0 }
+
 // FindEntryGarbage goes on with a sweep, as FindGarbage does with documents: it looks for
 // versions of index entries that no read above the collections' horizons needs.
 func (m *Machine) FindEntryGarbage(s *EntrySweep, limits SweepLimits) (g Garbage, err error) {
@@ -114,8 +117,11 @@ func (m *Machine) FindEntryGarbage(s *EntrySweep, limits SweepLimits) (g Garbage
 func (m *Machine) staleIndexes(v *view, from placement.IndexID) (ids []placement.IndexID) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	for c, set := range v.indexes.All() {
-		horizon := v.horizons.Get(c)
+	for c, horizon := range v.horizons.All() {
+		set := v.indexes.Get(c)
+		if set == nil {
+			continue
+		}
 		for _, x := range set.list {
 			if horizon != 0 && m.entriesRipe[x.id] <= horizon && x.id >= from {
 				ids = append(ids, x.id)

@@ -13,7 +13,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/mvcc"
-	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -80,6 +79,7 @@ type Machine struct {
 	meta   meta                // guarded by mu
 	audit  auditState          // guarded by mu
 	counts map[countKey]counts // guarded by mu
+	sums   countSums           // guarded by mu; of counts
 	halted error               // why Apply failed; guarded by mu
 
 	// locks are those of prepared transactions, as readers see them: changed
@@ -194,6 +194,7 @@ func (m *Machine) load() error {
 	m.locks.replace(mem.txns.clone())
 	m.mu.Lock()
 	m.meta, m.audit, m.counts = mem.meta, mem.audit, mem.counts
+	m.sums = sumCounts(mem.counts)
 	m.ripe = map[countKey]hlc.Timestamp{}
 	m.entriesRipe = map[placement.IndexID]hlc.Timestamp{}
 	m.entriesLate = map[placement.IndexID]hlc.Timestamp{}
@@ -326,14 +327,31 @@ type CollectionStats struct {
 	Rows       uint64
 }
 
+// Totals is Stats without Collections. Its cost does not grow with their number.
+func (m *Machine) Totals() Stats {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.totalsLocked()
+}
+
+func (m *Machine) totalsLocked() Stats {
+	s := Stats{
+		Applied: m.meta.applied, Clock: m.meta.clock, Ceiling: m.meta.ceiling,
+		Digest: m.meta.digest, Epoch: m.meta.epoch, Partitions: len(m.view.Load().partitions), Rows: m.sums.rows,
+	}
+	for p := range m.sums.sizes {
+		size := m.partitionSizeLocked(p)
+		s.Documents += size.Documents
+		s.Bytes += size.Bytes
+	}
+	return s
+}
+
 // Stats reads no rows.
 func (m *Machine) Stats() Stats {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	s := Stats{
-		Applied: m.meta.applied, Clock: m.meta.clock, Ceiling: m.meta.ceiling,
-		Digest: m.meta.digest, Epoch: m.meta.epoch, Partitions: len(m.view.Load().partitions),
-	}
+	s := m.totalsLocked()
 	by := map[placement.CollectionID]*CollectionStats{}
 	for k, c := range m.counts {
 		b := by[k.collection]
@@ -344,11 +362,6 @@ func (m *Machine) Stats() Stats {
 		b.Documents += c.docs
 		b.Bytes += c.bytes
 		b.Rows += c.rows
-		s.Rows += c.rows
-		if _, kept := m.view.Load().kept[k.collection]; !kept && !unique.IsEntries(k.collection) {
-			s.Documents += c.docs
-			s.Bytes += c.bytes
-		}
 	}
 	for _, b := range by {
 		s.Collections = append(s.Collections, *b)

@@ -1,9 +1,41 @@
 package fsm
 
 import (
+	"slices"
+
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 )
+
+// countSums summarizes Machine.counts, so that periodic work does not visit every collection.
+type countSums struct {
+	sizes      map[placement.PartitionID]PartitionSize // without unique entries
+	rows       uint64
+	superseded map[countKey]struct{} // where there are more versions than documents
+}
+
+func sumCounts(all map[countKey]counts) countSums {
+	s := countSums{sizes: map[placement.PartitionID]PartitionSize{}, superseded: map[countKey]struct{}{}}
+	for k, c := range all {
+		s.replace(k, counts{}, c)
+	}
+	return s
+}
+
+func (s *countSums) replace(k countKey, old, now counts) {
+	s.rows += now.rows - old.rows
+	if now.rows > now.docs {
+		s.superseded[k] = struct{}{}
+	} else {
+		delete(s.superseded, k)
+	}
+	if !unique.IsEntries(k.collection) {
+		size := s.sizes[k.partition]
+		size.Documents += now.docs - old.docs
+		size.Bytes += now.bytes - old.bytes
+		s.sizes[k.partition] = size
+	}
+}
 
 // PartitionSize is how much is stored of a partition.
 type PartitionSize struct{ Documents, Bytes uint64 }
@@ -15,16 +47,32 @@ func (m *Machine) PartitionSizes() map[placement.PartitionID]PartitionSize {
 	v := m.view.Load()
 	out := make(map[placement.PartitionID]PartitionSize, len(v.partitions))
 	for _, p := range v.partitions {
-		out[p] = PartitionSize{}
-	}
-	for k, c := range m.counts {
-		s, owned := out[k.partition]
-		if _, kept := v.kept[k.collection]; !owned || kept || unique.IsEntries(k.collection) {
-			continue
-		}
-		s.Documents += c.docs
-		s.Bytes += c.bytes
-		out[k.partition] = s
+		out[p] = m.partitionSizeLocked(p)
 	}
 	return out
+}
+
+// partitionSizeLocked leaves out the dropped collections that a history lease keeps.
+func (m *Machine) partitionSizeLocked(p placement.PartitionID) PartitionSize {
+	size := m.sums.sizes[p]
+	for c := range m.view.Load().kept {
+		if !unique.IsEntries(c) {
+			kept := m.counts[countKey{p, c}]
+			size.Documents -= kept.docs
+			size.Bytes -= kept.bytes
+		}
+	}
+	return size
+}
+
+// WithHistory lists the collections that have superseded versions or tombstones, in order.
+func (m *Machine) WithHistory() []placement.CollectionID {
+	m.mu.RLock()
+	all := make([]placement.CollectionID, 0, len(m.sums.superseded))
+	for k := range m.sums.superseded {
+		all = append(all, k.collection)
+	}
+	m.mu.RUnlock()
+	slices.Sort(all)
+	return slices.Compact(all)
 }

@@ -283,7 +283,7 @@ func (g *Group) RaftStatus() api.GroupStatus {
 // Status is what this replica knows of itself. It reads no rows.
 func (g *Group) Status() api.GroupStatus {
 	s := g.RaftStatus()
-	st := g.machine.Stats()
+	st := g.machine.Totals()
 	s.Applied = g.applied.load()
 	s.Flushed = g.snaps.marker().index
 	s.Partitions = uint32(st.Partitions)

@@ -35,6 +35,7 @@ type maintenance struct {
 	digestTime time.Time // and when
 	sweep      fsm.Sweep // where the walk for garbage stands
 	entries    fsm.EntrySweep
+	entriesAt  uint64        // applied index before the last whole sweep of entries
 	sweepTime  time.Time     // when it stood at its beginning
 	history    hlc.Timestamp // clock when nothing was left to raise
 	trimmed    uint64        // the last audit record whose removal was proposed
@@ -140,7 +141,7 @@ func (k *maintenance) run(ctx context.Context) {
 		k.compare(ctx, now)
 		k.endLeases(ctx, &leases, now)
 		if k.forget(ctx, now) {
-			k.collect(ctx, func() (fsm.Garbage, error) { return k.g.machine.FindEntryGarbage(&k.entries, fsm.SweepLimits{}) })
+			k.collectEntries(ctx)
 		}
 		pulse.rest(false)
 	}
@@ -214,6 +215,20 @@ func (k *maintenance) forget(ctx context.Context, now time.Time) bool {
 	return k.collect(ctx, func() (fsm.Garbage, error) { return k.g.machine.FindGarbage(&k.sweep, fsm.SweepLimits{}, keep) })
 }
 
+// collectEntries collects the garbage of indexes. Only a log entry can make more of it.
+func (k *maintenance) collectEntries(ctx context.Context) {
+	applied := k.g.applied.load()
+	if applied == k.entriesAt {
+		return
+	}
+	isWhole := k.entries.AtStart()
+	find := func() (fsm.Garbage, error) { return k.g.machine.FindEntryGarbage(&k.entries, fsm.SweepLimits{}) }
+	done := k.collect(ctx, find)
+	if done && isWhole {
+		k.entriesAt = applied
+	}
+}
+
 // collect has garbage removed as it is found; it says whether it came to the end.
 func (k *maintenance) collect(ctx context.Context, find func() (fsm.Garbage, error)) bool {
 	for ctx.Err() == nil {
@@ -280,15 +295,12 @@ func (k *maintenance) raiseHorizons(ctx context.Context) {
 	if cfg.Retention != nil && clock > k.history {
 		all := true
 		byCollection := func(x fsm.HistoryHorizon, c placement.CollectionID) int { return cmp.Compare(x.Collection, c) }
-		for _, c := range m.Stats().Collections {
-			if c.Rows <= c.Documents {
-				continue // nothing was ever changed: all of the history is there, and costs nothing
-			}
+		for _, c := range m.WithHistory() { // the history of the others costs nothing
 			have := hlc.Timestamp(0)
-			if i, ok := slices.BinarySearchFunc(history, c.Collection, byCollection); ok {
+			if i, ok := slices.BinarySearchFunc(history, c, byCollection); ok {
 				have = history[i].At
 			}
-			r, known := cfg.Retention(c.Collection)
+			r, known := cfg.Retention(c)
 			if !known || r.Forever {
 				all = false // it may become known, or be shortened
 				continue
@@ -299,7 +311,7 @@ func (k *maintenance) raiseHorizons(ctx context.Context) {
 			all = false
 			waits(r.Age)
 			if old, ok := past(r.Age); ok && old.Clock > have {
-				h.History = append(h.History, fsm.HistoryHorizon{Collection: c.Collection, At: old.Clock})
+				h.History = append(h.History, fsm.HistoryHorizon{Collection: c, At: old.Clock})
 			}
 		}
 		if all {

@@ -250,7 +250,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 			commands, bytes := g.Queued()
 			out.gauge("idb_group_queue_commands", "Commands waiting to be proposed.", float64(commands), "group", group)
 			out.gauge("idb_group_queue_bytes", "Bytes of the commands waiting to be proposed.", float64(bytes), "group", group)
-			out.gauge("idb_group_versions", "Versions of all documents, tombstones included.", float64(g.Machine().Stats().Rows), "group", group)
+			out.gauge("idb_group_versions", "Versions of all documents, tombstones included.", float64(g.Machine().Totals().Rows), "group", group)
 			out.group(group, s.State == "leader", g.TxnStats())
 			plans := g.Machine().PlanStats()
 			planned := func(what string, value float64) {
