@@ -85,13 +85,14 @@ func (c *Copy) approximate(previous *Copy, o *RestoreOptions, wanted func(Collec
 		o.Say("%s changed between the backups of %s and %s, which do not record when: %s", what, when(previous.Time), when(c.Time), outcome)
 	}
 	const earlier = "restored as in the earlier backup"
+	byID := previous.byID()
 	for _, list := range [][]Collection{c.Collections, c.Dropped} {
 		for i := range list {
 			x := &list[i]
 			if !wanted(*x) {
 				continue
 			}
-			was, later := previous.collection(x.ID), x.Indexes
+			was, later := byID[x.ID], x.Indexes
 			source, outcome := was, earlier
 			if was == nil { // created in between
 				was, source, outcome = &Collection{}, x, "restored as in the later backup"

@@ -109,6 +109,8 @@ type creating struct {
 	state progressState // not to be touched while a file is written
 	// writing gives the outcome of the file that is being written; nil: none is.
 	writing chan error
+	// unsavedWrites and unsavedBytes are the progress since state was saved.
+	unsavedWrites, unsavedBytes int
 }
 
 // Create makes a backup, as of one timestamp, while the cluster works. It has all
@@ -236,6 +238,8 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		anew = true // it may have what the cluster has lost
 		c.Say("shard groups were recovered without a quorum since the last backup, so this is a full backup; point-in-time restore is not possible between the two")
 	}
+	defer c.keepHistory(ctx).Stop() // the definitions of many collections take long to read
+	earlier := last.byID()
 	for _, info := range held.Collections {
 		x := Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), Options: OptionsOf(info.Options), Audited: info.Audited, Has: Whole}
 		if name, _ := api.NameBefore(api.ChangesAfter(held.Catalog, held.Time), info.ID); name != "" {
@@ -243,11 +247,11 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		}
 		switch {
 		case last == nil, anew:
-		case last.collection(info.ID) != nil && last.collection(info.ID).DroppedAt == 0:
+		case earlier[info.ID] != nil && earlier[info.ID].DroppedAt == 0:
 			if x.Has = Changes; c.Full {
 				x.Has, x.Continues = Whole, true
 			}
-		case last.collection(info.ID) != nil, predates(last, held, &info):
+		case earlier[info.ID] != nil, predates(last, held, &info):
 			x.Why = Undropped
 		default: // also if it was about to be created then: CreatedAt is when that was asked for
 			x.Has = Born
@@ -375,6 +379,7 @@ func (c *creating) access(ctx context.Context) error {
 }
 
 func (c *creating) save(ctx context.Context) error {
+	c.unsavedWrites, c.unsavedBytes = 0, 0
 	b, err := c.state.encode(c.Key)
 	if err != nil {
 		return err
@@ -434,16 +439,30 @@ func (c *creating) discard(ctx context.Context, why string) error {
 		return err
 	}
 	// A listing does not show the file that was being written.
-	if err := c.forget(ctx, []File{{Name: dataName(id, c.state.Files+1)}}); err != nil {
+	if err := c.forgetUnsaved(ctx); err != nil {
 		return err
 	}
 	return c.store.Remove(ctx, unfinished)
 }
 
+// forgetUnsaved deletes the files that an interrupted backup may have begun after it saved its progress.
+func (c *creating) forgetUnsaved(ctx context.Context) error {
+	files := make([]File, c.maxUnsavedWrites()+1)
+	for i := range files {
+		files[i].Name = dataName(c.state.Copy.ID, c.state.Files+1+i)
+	}
+	return c.forget(ctx, files)
+}
+
+// keepHistory renews the hold until the result is stopped.
+func (c *creating) keepHistory(ctx context.Context) *jobs.Lease {
+	hold := func(ctx context.Context, req api.HoldRequest) error { _, err := c.src.Hold(ctx, req); return err }
+	return jobs.KeepHistory(ctx, hold, c.holdRequest(), 0)
+}
+
 // run backs up the collections that are left.
 func (c *creating) run(ctx context.Context) error {
-	hold := func(ctx context.Context, req api.HoldRequest) error { _, err := c.src.Hold(ctx, req); return err }
-	defer jobs.KeepHistory(ctx, hold, c.holdRequest(), 0).Stop()
+	defer c.keepHistory(ctx).Stop()
 	for m := &c.state.Copy; c.state.Next < len(m.Collections); c.state.Next++ {
 		x := &m.Collections[c.state.Next]
 		var err error
@@ -574,6 +593,7 @@ func (c *creating) write(ctx context.Context, x *Collection, records []Record, c
 				if err := w.write(&records[i]); err != nil {
 					return err
 				}
+				c.unsavedBytes += len(records[i].ID) + len(records[i].Body)
 				records[i] = Record{}
 			}
 			return nil
@@ -589,8 +609,16 @@ func (c *creating) write(ctx context.Context, x *Collection, records []Record, c
 		c.Progress.Bytes.Add(f.Bytes)
 	}
 	c.state.Cursor, c.state.Copied = cursor, all
+	if c.unsavedWrites < c.maxUnsavedWrites() && c.unsavedBytes < fileBytes {
+		c.unsavedWrites++
+		return nil
+	}
 	return c.save(ctx)
 }
+
+// maxUnsavedWrites is how many small files a resumed backup may have to write again. The progress file describes
+// all collections, so saving it after each one would take quadratic time.
+func (c *creating) maxUnsavedWrites() int { return len(c.state.Copy.Collections) / 20 }
 
 func (c *creating) record(x *Collection, d *client.Document) (Record, error) {
 	r := Record{ID: d.ID, Time: uint64(d.UpdatedAt), Deleted: d.Deleted}

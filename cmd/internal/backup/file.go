@@ -189,7 +189,7 @@ func readAll(ctx context.Context, s Store, name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	const most = 256 << 20
+	const most = 1 << 30
 	b, err := io.ReadAll(io.LimitReader(r, most))
 	return b, errors.Join(err, r.Close())
 }

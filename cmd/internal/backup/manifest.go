@@ -155,12 +155,33 @@ func (c *Copy) every() []Collection { return slices.Concat(c.Collections, c.Drop
 
 // collection finds a live or a dropped collection; nil: the backup does not know it.
 func (c *Copy) collection(id uint32) *Collection {
+	// Only collections that were dropped are out of order.
+	i, found := slices.BinarySearchFunc(c.Collections, id, func(x Collection, id uint32) int {
+		return cmp.Compare(x.ID, id)
+	})
+	if found {
+		return &c.Collections[i]
+	}
 	for _, list := range [][]Collection{c.Collections, c.Dropped} {
 		if i := slices.IndexFunc(list, func(x Collection) bool { return x.ID == id }); i >= 0 {
 			return &list[i]
 		}
 	}
 	return nil
+}
+
+// byID indexes the live and the dropped collections, for many lookups that may miss. c may be nil.
+func (c *Copy) byID() map[uint32]*Collection {
+	if c == nil {
+		return nil
+	}
+	all := map[uint32]*Collection{}
+	for _, list := range [][]Collection{c.Dropped, c.Collections} {
+		for i := range list {
+			all[list[i].ID] = &list[i]
+		}
+	}
+	return all
 }
 
 const (

@@ -154,8 +154,11 @@ func (c *Copy) droppedAfter(at client.Timestamp, previous *Copy, wanted func(Col
 			}
 		}
 		for _, x := range previous.Collections {
+			if c.collection(x.ID) != nil || !wanted(x) {
+				continue
+			}
 			succeeded := slices.ContainsFunc(c.Collections, func(next Collection) bool { return next.Name == x.Name && next.CreatedAt <= at })
-			if c.collection(x.ID) != nil || !wanted(x) || succeeded {
+			if succeeded {
 				continue
 			}
 			x.Has, x.DroppedAt = Lost, drops[x.ID]

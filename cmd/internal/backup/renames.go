@@ -102,6 +102,7 @@ func (c *creating) renamedAway(ctx context.Context, x *Collection) (bool, error)
 // as not created yet.
 func (c *Copy) nameAsOf(at client.Timestamp, previous *Copy, o *RestoreOptions) {
 	later := api.ChangesAfter(c.Catalog, uint64(at))
+	earlier := previous.byID()
 	for _, list := range [][]Collection{c.Collections, c.Dropped} {
 		for i := range list {
 			x := &list[i]
@@ -110,7 +111,7 @@ func (c *Copy) nameAsOf(at client.Timestamp, previous *Copy, o *RestoreOptions) 
 				x.CreatedAt = math.MaxUint64
 			}
 			x.Name = cmp.Or(name, x.Name)
-			if was := previous.collection(x.ID); c.CatalogFrom > at && was != nil && was.Name != x.Name {
+			if was := earlier[x.ID]; c.CatalogFrom > at && was != nil && was.Name != x.Name {
 				o.Say("%s was renamed to %s after %s, and the backups do not record when: it has the later name", was.Name, x.Name, when(previous.Time))
 			}
 		}
