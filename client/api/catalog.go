@@ -78,6 +78,13 @@ const (
 	AlterSetPolicy        AlterAction = 12 // sets or removes Policy
 )
 
+const (
+	// MaxCollections bounds the collections of a cluster, from cluster level 5 on.
+	MaxCollections = 120_000
+	// MaxTopologyCollections is that bound at lower levels. Beyond it, only a fresh Topology lists all collections.
+	MaxTopologyCollections = 10_000
+)
+
 // DescribeRequest reads the catalog, with every change that was acknowledged before the request.
 type DescribeRequest struct {
 	Name    string // empty: all collections and views
@@ -92,7 +99,15 @@ type DescribeRequest struct {
 	// NamedAt lists the collections of that time instead, under the names that they had, and no views. It includes
 	// those that were dropped since and can be undropped. It excludes Name and Dropped. AtTime may have the same value.
 	NamedAt uint64 `wire:"optional"`
+	// Database leaves out other databases. It and the next two fields exclude Dropped.
+	Database string `wire:"optional"`
+	// Paged allows a reply with a part of the list. After is the Next of the previous reply.
+	Paged bool   `wire:"optional"`
+	After string `wire:"optional"`
 }
 
 // DescribeReply lists collections and views by name.
-type DescribeReply struct{ Descriptors []Descriptor }
+type DescribeReply struct {
+	Descriptors []Descriptor `wire:"catalog"`
+	Next        string       `wire:"optional" json:",omitempty"` // where the next page begins; empty: there is none
+}

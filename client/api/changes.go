@@ -42,7 +42,7 @@ type HoldRequest struct {
 // is.
 type HoldReply struct {
 	Time        uint64
-	Collections []CollectionInfo
+	Collections []CollectionInfo `wire:"catalog"`
 	Settings    Settings
 	Catalog     []CatalogChange // later than Since, in order
 	// CatalogFrom is from when on all changes of the catalog are known.

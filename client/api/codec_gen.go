@@ -2333,11 +2333,20 @@ func (m *Dependent) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *DescribeReply) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 1)
+	n := 1
+	switch {
+	case len(m.Next) != 0:
+		n = 2
+	}
+	dst = appendArray(dst, n)
 	dst = appendArray(dst, len(m.Descriptors))
 	for i := range m.Descriptors {
 		dst = m.Descriptors[i].AppendTo(dst)
 	}
+	if n == 1 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.Next)
 	return dst
 }
 
@@ -2349,12 +2358,13 @@ func (m *DescribeReply) decodeFrom(body []byte) error {
 
 func (m *DescribeReply) decode(r *reader) {
 	outer := r.open()
-	if list := openList(r, &m.Descriptors, nil, "descriptors", maxListed); m.Descriptors != nil {
+	if list := openList(r, &m.Descriptors, nil, "descriptors", maxCatalogItems); m.Descriptors != nil {
 		for i := range m.Descriptors {
 			m.Descriptors[i].decode(r)
 		}
 		r.close(list)
 	}
+	m.Next = strings.Clone(r.string())
 	r.close(outer)
 }
 
@@ -2362,6 +2372,12 @@ func (m *DescribeReply) decode(r *reader) {
 func (m *DescribeRequest) AppendTo(dst []byte) []byte {
 	n := 2
 	switch {
+	case len(m.After) != 0:
+		n = 10
+	case m.Paged:
+		n = 9
+	case len(m.Database) != 0:
+		n = 8
 	case m.NamedAt != 0:
 		n = 7
 	case m.Dropped:
@@ -2396,6 +2412,18 @@ func (m *DescribeRequest) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendUint64(dst, m.NamedAt)
+	if n == 7 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.Database)
+	if n == 8 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Paged)
+	if n == 9 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.After)
 	return dst
 }
 
@@ -2414,6 +2442,9 @@ func (m *DescribeRequest) decode(r *reader) {
 	m.AtTime = r.uint64()
 	m.Dropped = r.bool()
 	m.NamedAt = r.uint64()
+	m.Database = strings.Clone(r.string())
+	m.Paged = r.bool()
+	m.After = strings.Clone(r.string())
 	r.close(outer)
 }
 
@@ -3632,7 +3663,7 @@ func (m *HoldReply) decodeFrom(body []byte) error {
 func (m *HoldReply) decode(r *reader) {
 	outer := r.open()
 	m.Time = r.uint64()
-	if list := openList(r, &m.Collections, nil, "collections", maxListed); m.Collections != nil {
+	if list := openList(r, &m.Collections, nil, "collections", maxCatalogItems); m.Collections != nil {
 		for i := range m.Collections {
 			m.Collections[i].decode(r)
 		}
@@ -8988,6 +9019,8 @@ func (m *StreamAppend) decode(r *reader) {
 func (m *Topology) AppendTo(dst []byte) []byte {
 	n := 18
 	switch {
+	case m.Unlisted != 0:
+		n = 21
 	case m.AutoGroups:
 		n = 20
 	case len(m.LeaderRegion) != 0:
@@ -9050,6 +9083,10 @@ func (m *Topology) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendBool(dst, m.AutoGroups)
+	if n == 20 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Unlisted))
 	return dst
 }
 
@@ -9082,7 +9119,7 @@ func (m *Topology) decode(r *reader) {
 		}
 		r.close(list)
 	}
-	if list := openList(r, &m.Collections, nil, "collections", maxListed); m.Collections != nil {
+	if list := openList(r, &m.Collections, nil, "collections", maxCatalogItems); m.Collections != nil {
 		for i := range m.Collections {
 			m.Collections[i].decode(r)
 		}
@@ -9131,6 +9168,7 @@ func (m *Topology) decode(r *reader) {
 	m.Balance.decode(r)
 	m.LeaderRegion = strings.Clone(r.string())
 	m.AutoGroups = r.bool()
+	m.Unlisted = r.uint32()
 	r.close(outer)
 }
 

@@ -679,7 +679,7 @@ type Topology struct {
 	Owners      []uint32 // partition → shard group; its length is the partition count
 	Groups      []GroupInfo
 	Nodes       []NodeInfo
-	Collections []CollectionInfo
+	Collections []CollectionInfo `wire:"catalog"`
 	Settings    Settings
 	Leaders     Leaders
 	Level       uint32 // the cluster level; 0: told by a node that knows none
@@ -696,6 +696,8 @@ type Topology struct {
 
 	LeaderRegion string `wire:"optional" json:",omitempty"` // where leaders should be; empty: anywhere
 	AutoGroups   bool   `wire:"optional" json:",omitempty"` // the cluster adds shard groups when it needs them
+	// Unlisted counts the collections that Collections leaves out; see MaxTopologyCollections.
+	Unlisted uint32 `wire:"optional" json:",omitempty"`
 }
 
 // GroupInfo is a shard group. Leader is a hint.

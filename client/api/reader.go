@@ -13,8 +13,11 @@ import (
 // maxExpansion bounds the memory of a list for each byte of the message.
 const maxExpansion = 288
 
-// maxListed bounds the lists that are not tagged "items": nodes, groups, partitions, collections.
+// maxListed bounds the lists that are not tagged "items": nodes, groups, partitions.
 const maxListed = 1 << 16
+
+// maxCatalogItems bounds the lists that are tagged "catalog": all collections, views and retained collections.
+const maxCatalogItems = 1 << 17
 
 // reader reads the fields of nested arrays from a body, for the generated decoders. A read returns
 // zero if the open array has no more fields, and after the first error. Strings and bytes point into

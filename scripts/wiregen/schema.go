@@ -237,6 +237,8 @@ func (s *schema) parseField(v *types.Var, tag string) (field, error) {
 			f.limit = "MaxItems"
 		case option == "txitems" && f.List:
 			f.limit = "MaxTxItems"
+		case option == "catalog" && f.List:
+			f.limit = "maxCatalogItems"
 		case option == "reuse" && f.List:
 			f.reuse = true
 		case option == "nullable" && f.message:

@@ -293,6 +293,7 @@ class Credentials:
 @dataclasses.dataclass(slots=True)
 class DescribeReply:
     descriptors: list[Descriptor] = dataclasses.field(default_factory=list)
+    next: str = ""
 
 
 @dataclasses.dataclass(slots=True)
@@ -304,6 +305,9 @@ class DescribeRequest:
     at_time: int = 0
     dropped: bool = False
     named_at: int = 0
+    database: str = ""
+    paged: bool = False
+    after: str = ""
 
 
 @dataclasses.dataclass(slots=True)
@@ -992,6 +996,7 @@ class Topology:
     balance: BalanceInfo = dataclasses.field(default_factory=lambda: BalanceInfo())
     leader_region: str = ""
     auto_groups: bool = False
+    unlisted: int = 0
 
 
 @dataclasses.dataclass(slots=True)
@@ -1289,8 +1294,8 @@ LAYOUTS: dict[type[Any], str] = {
     Cost: "uint32 uint64 uint64 uint64 uint64 uint64",
     CreateCollectionRequest: "string CollectionOptions RequestID bool",
     Credentials: "bytes uint32 bytes bytes",
-    DescribeReply: "[]Descriptor",
-    DescribeRequest: "string bool bool? bool? uint64? bool? uint64?",
+    DescribeReply: "[]Descriptor string?",
+    DescribeRequest: "string bool bool? bool? uint64? bool? uint64? string? bool? string?",
     Descriptor: "CollectionInfo uint64 []IndexInfo *View bool []Policy? []Policy? uint64? uint64?",
     DirectoryEntry: "string bool string string string uint32 string []string",
     Document: "id uint64 uint64 uint64 bool document bytes?",
@@ -1356,7 +1361,7 @@ LAYOUTS: dict[type[Any], str] = {
     Settings: "bool uint64 uint32 uint64 uint64 UserLimits? uint32? uint8? UserQuotas?",
     StageRun: "uint32 string bool uint64 uint64 uint64 uint64 uint64 string []IndexUse",
     StreamAppend: "string uint64 bool []NewEvent",
-    Topology: "string uint64 uint64 []uint32 []GroupInfo []NodeInfo []CollectionInfo Settings uint32 uint32 []ReplicaInfo []NodeInfo []string []string []RecoveryInfo CopiesInfo []MoveInfo BalanceInfo string? bool?",
+    Topology: "string uint64 uint64 []uint32 []GroupInfo []NodeInfo []CollectionInfo Settings uint32 uint32 []ReplicaInfo []NodeInfo []string []string []RecoveryInfo CopiesInfo []MoveInfo BalanceInfo string? bool? uint32?",
     TopologyRequest: "uint64 uint64 uint32 bool",
     TxnSearch: "uint32 uint8 uint32 bytes bytes uint64",
     Unique: "[]string",
