@@ -21,7 +21,7 @@ import (
 // It is never the truth: losing it costs one question to a member.
 
 // maxCacheBytes bounds what is read back: the limits of the state allow less.
-const maxCacheBytes = 32 << 20
+const maxCacheBytes = 256 << 20
 
 // cacheRest is the pause after a write of the file while partitions move. Each move changes the
 // state three times, and the syncs of a new file delay those of the node's log.

@@ -25,6 +25,7 @@ type Collections struct {
 	bytes    int                           // the sum of Collection.size
 
 	retained, retainedBytes int // the part of Len and bytes that can be undropped
+	definitionBytes         int // the sum of Collection.definitionsSize, without the retained ones
 	rehashed                int // how many have a HashName
 }
 
@@ -44,6 +45,7 @@ const (
 	listMaterialized
 	listAccessPolicy
 	listIndexing
+	listExpanding
 )
 
 // unsettled is the position in listChanged of a collection that waits for a shard group.
@@ -84,6 +86,9 @@ func (c *Collection) listKeys() (keys []string) {
 	}
 	if c.Policy(api.PolicyAccess) != nil && !c.Dropping() {
 		add(listAccessPolicy, 0)
+	}
+	if c.Policy(api.PolicyExpansion) != nil && !c.Dropping() {
+		add(listExpanding, 0)
 	}
 	if c.Audit.Audited != 0 {
 		add(listAudited, 0)
@@ -170,6 +175,8 @@ func (s *Collections) count(c *Collection, sign int) {
 	size := sign * c.size()
 	if s.bytes += size; c.Retained() {
 		s.retained, s.retainedBytes = s.retained+sign, s.retainedBytes+size
+	} else {
+		s.definitionBytes += sign * c.definitionsSize()
 	}
 	if c.Payer == "" || c.Dropping() {
 		return
@@ -230,6 +237,21 @@ func (s Collections) Prefixed(prefix string) iter.Seq[*Collection] {
 	}
 }
 
+// InDatabase yields the live collections of a database, by name.
+func (s Collections) InDatabase(database string) iter.Seq[*Collection] {
+	prefix := database + "."
+	if database == api.DefaultDatabase { // its names need no prefix
+		prefix = ""
+	}
+	return func(yield func(*Collection) bool) {
+		for c := range s.Prefixed(prefix) {
+			if api.DatabaseOf(c.Name) == database && !yield(c) {
+				return
+			}
+		}
+	}
+}
+
 func (s Collections) named(name string) *Collection {
 	return cmp.Or(s.live.Get(name), s.dropping.Get(name))
 }
@@ -237,6 +259,17 @@ func (s Collections) named(name string) *Collection {
 // Unsettled yields, by ID, the collections with a drop, a change or an index build that some shard
 // group has not confirmed.
 func (s Collections) Unsettled() iter.Seq[*Collection] { return s.list(listChanged, unsettled) }
+
+// firstChangeFrom returns a lower bound for the IndexesAt of c, and of those that follow it in listChanged.
+func (s Collections) firstChangeFrom(c *Collection) uint64 {
+	first := c.IndexesAt
+	for other := range s.Unsettled() {
+		if other.IndexesAt != 0 {
+			first = min(first, other.IndexesAt)
+		}
+	}
+	return first
+}
 
 // Expiring yields the collections with a TTL index, by ID.
 func (s Collections) Expiring() iter.Seq[*Collection] { return s.list(listExpiring, 0) }

@@ -128,7 +128,7 @@ func TestWatcherReplays(t *testing.T) {
 	for round := range 200 {
 		changes := uint64(1 + rng.IntN(5))
 		if round%50 == 49 {
-			changes += maxRecent
+			changes += minRecent
 		}
 		for until := m.View().Catalog + changes; m.View().Catalog < until; n++ {
 			apply(randomChange(rng, m.View(), n))

@@ -282,6 +282,7 @@ const (
 	kindWait     = 66 // question of a watcher
 	kindSnapshot = 67 // State and what was answered to requests
 	kindEntries  = 68 // log entries, for watchers
+	kindPart     = 69 // of a large state, for watchers
 )
 
 // Result is the answer to a command: what became of it, and the versions at

@@ -75,7 +75,7 @@ func (c *SetConsumer) apply(s *State) *Result {
 		return refuse(api.CodeConsumerExists, "consumer %s exists with another definition (choose another name, or drop it)", c.Name)
 	case creates && len(all) >= maxConsumers:
 		return refuse(api.CodeTooManyItems, "the cluster has %d consumer groups and sinks, which is the limit (drop one)", len(all))
-	case len(c.Spec) > 0 && s.size()+c.size() > maxStateBytes:
+	case len(c.Spec) > 0 && s.sharedSize()+c.size() > maxStateBytes:
 		return refuse(api.CodeTooManyItems, "the catalog has no space for consumer %s: its limit is %d bytes", c.Name, maxStateBytes)
 	case creates:
 		all = slices.Insert(all, i, &next)

@@ -71,7 +71,8 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 	if err := CheckCollectionOptions(c.Options, s.Level.orFirst()); err != nil {
 		return refuse(api.CodeBadCollection, "%s: %v", c.Name, err)
 	}
-	if n := s.Collections.Len() - s.Collections.retained; n >= MaxCollections && (s.Level < Level5 || !isOfNodes(c.Name)) {
+	n := s.Collections.Len() - s.Collections.retained
+	if n >= s.maxCollections() && (s.Level < Level5 || !isOfNodes(c.Name)) {
 		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)", n)
 	}
 	if s.NextCollection >= maxCollectionID {

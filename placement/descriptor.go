@@ -185,7 +185,7 @@ func (c *SetView) apply(s *State) *Result {
 			"(choose another name, or first run idb policy remove and idb audit off)", v.Name)
 	case old != nil && !c.Replace && (old.On != v.On || !bytes.Equal(old.Pipeline, v.Pipeline) || !bytes.Equal(old.Collation, v.Collation)):
 		return refuse(api.CodeCollectionExists, "a view %s with a different definition exists (drop or replace it)", v.Name)
-	case old == nil && len(s.Views) >= MaxCollections:
+	case old == nil && len(s.Views) >= maxViews:
 		return refuse(api.CodeBadCollection, "the cluster has %d views, which is the limit (drop one first)", len(s.Views))
 	}
 	s.Views = slices.Clone(s.Views)

@@ -352,6 +352,13 @@ func (s *Service) ask(ctx context.Context, node NodeID, q question) (*View, erro
 	if len(body) == 0 {
 		return nil, nil
 	}
+	if kindOf(body) == kindPart {
+		if err := s.download(ctx, node, have, body); err != nil {
+			return nil, err
+		}
+		q.wait = 0
+		return s.ask(ctx, node, q) // the downloaded state may be older than the question
+	}
 	state, err := have.updated(body)
 	if err != nil {
 		return nil, err
@@ -381,6 +388,9 @@ func (s *Service) HandlePlacement(ctx context.Context, from NodeID, body []byte)
 
 // HandleWait serves KindPlacementWait: a question from another node.
 func (s *Service) HandleWait(ctx context.Context, from NodeID, body []byte) ([]byte, error) {
+	if kindOf(body) == kindPart {
+		return s.encoded.part(body)
+	}
 	q, err := decodeQuestion(body)
 	if err != nil {
 		return nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("placement question from %s: %v", from, err)}
@@ -398,7 +408,7 @@ func (s *Service) HandleWait(ctx context.Context, from NodeID, body []byte) ([]b
 	if m == nil {
 		// This node may know members that the other one does not.
 		if v := s.View(); !q.fresh && v.Applied > q.have {
-			return s.encoded.of(v), nil
+			return s.encoded.response(v, nil, q.have), nil
 		}
 		return nil, s.notLeader()
 	}
@@ -427,9 +437,9 @@ func (s *Service) HandleWait(ctx context.Context, from NodeID, body []byte) ([]b
 		return nil, nil
 	}
 	if entries := m.entriesAfter(q.have, q.catalog); entries != nil && q.catalog != 0 {
-		return entries, nil
+		return encodeRecord(kindEntries, func(f *codec) { f.entries(&entries) }), nil
 	}
-	return s.encoded.of(v), nil
+	return s.encoded.response(v, m, q.have), nil
 }
 
 // leading is the log if this node leads it, else the refusal that says who does.
@@ -467,21 +477,4 @@ func (s *Service) Audit(ctx context.Context, from uint64, maxBytes int) (*api.Au
 		return nil, s.notLeader()
 	}
 	return m.Audit(from, maxBytes), nil
-}
-
-// encodedState keeps the bytes of the last state sent: watchers on many nodes
-// ask for the same one.
-type encodedState struct {
-	mu    sync.Mutex
-	view  *View
-	bytes []byte
-}
-
-func (c *encodedState) of(v *View) []byte {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.view != v {
-		c.view, c.bytes = v, encodeState(v.State)
-	}
-	return c.bytes
 }

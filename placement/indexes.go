@@ -483,6 +483,9 @@ type IndexStep struct {
 	Bound      Epoch         // fsm.SetIndexes.Bound; without Set: IndexHeard needs a Time
 }
 
+// maxIndexSteps bounds the steps of one group that run at once. A new group lacks the indexes of all collections.
+const maxIndexSteps = 512
+
 // indexSteps compares a group's indexes with the catalog's, from the change r.Checked on. checked is the
 // first change that the group lacks.
 func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uint64) {
@@ -493,6 +496,9 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uin
 	for c := range v.Collections.list(listChanged, r.Checked) {
 		if c.IndexesAt == 0 || len(c.Pending) > 0 {
 			continue
+		}
+		if len(steps) == maxIndexSteps {
+			return steps, min(checked, v.Collections.firstChangeFrom(c))
 		}
 		have := r.Indexes(c.ID)
 		if have.At < c.IndexesAt {

@@ -185,10 +185,11 @@ func TestGlobalIndexLife(t *testing.T) {
 	}
 }
 
-// TestStateIsBounded: nodes get the state in one frame, so nothing makes it larger than that.
+// TestStateIsBounded: released nodes get the state in one frame, so nothing makes it larger than that.
 func TestStateIsBounded(t *testing.T) {
 	m, apply := indexed(t)
 	full := *m.View().State
+	full.Level = Level4
 	filler := Index{ID: 1, Spec: byField(strings.Repeat("x", 100))}
 	each := (&Collection{Indexes: []Index{filler}}).size() - new(Collection).size()
 	full.put(&Collection{ID: 2, Name: "full", Indexes: slices.Repeat([]Index{filler}, (maxStateBytes-20_000)/each)})

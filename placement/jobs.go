@@ -114,7 +114,7 @@ func (c *SubmitJob) apply(s *State) *Result {
 		return &Result{}
 	case active >= s.maxJobs(c.isUrgent()):
 		return refuse(api.CodeTooManyItems, "%d submitted jobs are running, which is the limit (wait for one, or cancel one)", active)
-	case s.size()+job.size() > s.maxBytes(c.isUrgent()):
+	case s.sharedSize()+job.size() > s.maxBytes(c.isUrgent()):
 		return refuse(api.CodeTooManyItems, "the catalog has no space for job %s: its limit is %d bytes", c.ID, maxStateBytes)
 	case have != nil:
 		job.SubmittedAt, job.Checkpoint = have.SubmittedAt, have.Checkpoint

@@ -124,9 +124,13 @@ func (s *State) run(c *Command) *Result {
 	return r
 }
 
-// within is step, but it refuses what would make the state larger than maxStateBytes, or exceed a
+// within is step, but it refuses what would make the state larger than its limits, or exceed a
 // quota. Replicas have to agree, so the answer depends on the state alone.
 func (s *State) within(c Command) *Result {
+	// Names grow when a rename ends, which cannot be refused. So the next one is, before the list exceeds a frame.
+	if c.Rename != nil && s.Level >= Level5 && s.sharedSize() > s.maxBytes(true) {
+		return refuse(api.CodeTooManyItems, "the catalog has no space for new names (first drop some collections)")
+	}
 	before := *s
 	r := s.step(c)
 	if s.Level < Level3 || r.Code != api.CodeOK || s.Catalog == before.Catalog || !c.creates() {
@@ -148,8 +152,12 @@ func (s *State) within(c Command) *Result {
 }
 
 func (s *State) rejectForSize(before *State, limit int) *Result {
-	size := s.size()
-	if size <= limit || size <= before.size() {
+	if size := s.definitionsSize(); size > max(maxDefinitionBytes, before.definitionsSize()) {
+		return refuse(api.CodeTooManyItems, "the cluster's indexes and policies would take %d bytes together, "+
+			"and at most %d are possible (first drop some that nobody needs)", size, maxDefinitionBytes)
+	}
+	size := s.sharedSize()
+	if size <= limit || size <= before.sharedSize() {
 		return nil
 	}
 	return refuse(api.CodeTooManyItems, "the cluster's collections, indexes, users and roles would take %d bytes together, "+

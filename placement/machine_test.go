@@ -484,6 +484,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	snapshot, _ := m.Snapshot()
 	f.Add(snapshot)
+	f.Add(statePart{checksum: 1, size: 5, offset: 2, data: []byte("ate")}.encode())
 	f.Add((&Result{Code: 1, Message: "m"}).Encode())
 	f.Add(question{have: 3, wait: 5e9, fresh: true}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -515,6 +516,13 @@ func FuzzDecode(f *testing.F) {
 		}
 		_, _ = DecodeResult(b)
 		_, _ = decodeQuestion(b)
+		if p, err := decodePart(b); err == nil {
+			again, err := decodePart(p.encode())
+			if err != nil || !reflect.DeepEqual(p, again) {
+				t.Fatalf("part %+v came back as %+v, %v", p, again, err)
+			}
+			_, _ = (&encodedState{bytes: []byte("state"), offer: statePart{checksum: 1, size: 5}}).part(b)
+		}
 	})
 }
 

@@ -63,7 +63,7 @@ func (u usage) list() []int {
 }
 
 var catalogLimits = usage{
-	collections: MaxCollections, views: MaxCollections, users: MaxUsers, roles: maxRoles,
+	collections: api.MaxCollections, views: maxViews, users: MaxUsers, roles: maxRoles,
 	consumers: maxConsumers, jobs: maxActiveJobs, bytes: maxStateBytes,
 }
 
@@ -198,7 +198,7 @@ func (s *State) usageOf(user string) usage {
 func (s *State) totalUsage() usage {
 	u := usage{
 		collections: s.Collections.Len() - s.Collections.retained, views: len(s.Views), users: len(s.Users), roles: len(s.Roles),
-		consumers: len(s.Consumers), bytes: s.size(),
+		consumers: len(s.Consumers), bytes: s.sharedSize(),
 	}
 	for _, j := range s.Jobs {
 		if j.Active() {
@@ -231,6 +231,11 @@ func (s *State) rejectForQuotas(before *State, c *Command, payer string) *Result
 			return refuse(api.CodeQuotaExceeded, "the cluster would exceed %s=%d, and the rest of its limit of %d is reserved for administrators "+
 				"(remove some)", q.Name, limit-limit/8, limit)
 		}
+	}
+	const unreserved = maxDefinitionBytes - maxDefinitionBytes/8
+	if s.definitionsSize() > max(unreserved, before.definitionsSize()) {
+		return refuse(api.CodeQuotaExceeded, "the cluster's indexes and policies would exceed %d bytes, and the rest "+
+			"of their limit of %d is reserved for administrators (remove some)", unreserved, maxDefinitionBytes)
 	}
 	return nil
 }

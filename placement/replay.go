@@ -2,6 +2,7 @@ package placement
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -13,10 +14,12 @@ import (
 //
 //	| version u8 | kindEntries | n uvarint | that many: index uvarint, entry |
 
-// Bounds of the entries that a member keeps for that.
+// Bounds of the entries that a member keeps for that. The more the whole state costs, the more it keeps.
 const (
-	maxRecent      = 256
-	maxRecentBytes = 16 << 10 // of each
+	minRecent            = 256
+	collectionsPerRecent = 4
+	maxRecentBytes       = 16 << 10 // of each
+	maxRecentTotal       = minRecent * maxRecentBytes
 )
 
 // recentEntry is a log entry that changed the state.
@@ -24,6 +27,7 @@ type recentEntry struct {
 	applied, catalog uint64 // of the state before it
 	index            uint64
 	data             []byte
+	offset           int // the bytes of the entries before it, including forgotten ones
 }
 
 // remember keeps an entry before its state is published. After a recovery every node gets the whole
@@ -35,8 +39,15 @@ func (m *Machine) remember(before *State, index uint64, c *Command, data []byte)
 		m.recent = nil
 		return
 	}
-	m.recent = append(m.recent, recentEntry{before.Applied, before.Catalog, index, bytes.Clone(data)})
-	m.recent = m.recent[max(0, len(m.recent)-maxRecent):]
+	offset := 0
+	if n := len(m.recent); n > 0 {
+		offset = m.recent[n-1].offset + len(m.recent[n-1].data)
+	}
+	m.recent = append(m.recent, recentEntry{before.Applied, before.Catalog, index, bytes.Clone(data), offset})
+	keep := max(minRecent, before.Collections.Len()/collectionsPerRecent)
+	for len(m.recent) > keep || offset+len(data)-m.recent[0].offset > maxRecentTotal {
+		m.recent = m.recent[1:]
+	}
 }
 
 func (f *codec) entries(all *[]recentEntry) {
@@ -46,15 +57,17 @@ func (f *codec) entries(all *[]recentEntry) {
 	})
 }
 
-// entriesAfter encodes the entries that follow a state, or returns nil if some are no longer kept.
-func (m *Machine) entriesAfter(applied, catalog uint64) []byte {
+// entriesAfter returns the entries that follow a state, or nil if some are no longer kept.
+func (m *Machine) entriesAfter(applied, catalog uint64) []recentEntry {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	i := slices.IndexFunc(m.recent, func(x recentEntry) bool { return x.applied == applied && x.catalog == catalog })
-	if i < 0 {
+	i, found := slices.BinarySearchFunc(m.recent, applied, func(x recentEntry, applied uint64) int {
+		return cmp.Compare(x.applied, applied)
+	})
+	if !found || m.recent[i].catalog != catalog {
 		return nil
 	}
-	return encodeRecord(kindEntries, func(f *codec) { f.entries(new(m.recent[i:])) })
+	return m.recent[i:]
 }
 
 // updated returns the state that a member's response describes: a whole one, or entries that follow s.

@@ -107,10 +107,11 @@ type Service struct {
 	reached bool // guarded by mu; the last member that a follower asked has answered
 	closed  bool // guarded by mu
 
-	refresh refreshGate
-	turns   journalTurns
-	encoded encodedState
-	caching chan struct{} // of capacity 1; full while the cache file is written
+	refresh     refreshGate
+	turns       journalTurns
+	encoded     encodedState
+	downloading chan struct{} // of capacity 1; full during a download
+	caching     chan struct{} // of capacity 1; full while the cache file is written
 
 	ctx  context.Context // ends with Close
 	stop context.CancelFunc
@@ -123,6 +124,7 @@ func NewService(o Options) *Service {
 	o = o.withDefaults()
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Service{caching: make(chan struct{}, 1), opts: o, changed: make(chan struct{}), ctx: ctx, stop: stop}
+	s.downloading = make(chan struct{}, 1)
 	s.view.Store(NewView(emptyState()))
 	if o.Path != "" {
 		state, err := readCache(o.FS, o.Path)

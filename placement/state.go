@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"strings"
 
@@ -9,14 +10,14 @@ import (
 	"github.com/impossibledb/idb/client/reference"
 )
 
-// Limits of the state. They keep a snapshot within one frame.
+// Limits of the state.
 const (
-	MaxCollections = 10_000
-	MaxNodes       = 256
-	MaxShards      = 1024
-	MaxPartitions  = 65_521 // the largest prime below 65,536
-	MaxMembers     = 5      // voters of the placement group
-	MaxReplicas    = 9
+	maxViews      = 10_000
+	MaxNodes      = 256
+	MaxShards     = 1024
+	MaxPartitions = 65_521 // the largest prime below 65,536
+	MaxMembers    = 5      // voters of the placement group
+	MaxReplicas   = 9
 
 	// maxCollectionID and maxIndexID leave numbers to what belongs to collections and
 	// indexes (package fsm/unique).
@@ -24,9 +25,31 @@ const (
 	maxIndexID      = 1<<30 - 1
 )
 
-// maxStateBytes bounds what clients can make the state grow by (State.size). A fifth of the frame
-// is left for the rest: nodes, the map, the journal, and groups that are to hear of a drop.
-const maxStateBytes = 16 << 20
+const (
+	// maxStateBytes bounds what has to fit into one frame (State.sharedSize). A fifth of the frame
+	// is left for the rest: nodes, the map, the journal, and groups that are to hear of a drop.
+	maxStateBytes = 16 << 20
+	// maxDefinitionBytes bounds State.definitionsSize, because every node has the state in memory.
+	maxDefinitionBytes = 64 << 20
+)
+
+func (s *State) maxCollections() int {
+	if s.Level < Level5 {
+		return api.MaxTopologyCollections
+	}
+	return api.MaxCollections
+}
+
+// definitionsSize is the part of size that has its own limit: from Level5 on, the collections' indexes and policies.
+func (s *State) definitionsSize() int {
+	if s.Level < Level5 {
+		return 0
+	}
+	return s.Collections.definitionBytes
+}
+
+// sharedSize is the rest of size. It includes the list of collections and that of users, which are one message each.
+func (s *State) sharedSize() int { return s.size() - s.definitionsSize() }
 
 // size is about how many bytes encodeState needs for collections, indexes, users and roles, and
 // rather more. It takes a fraction of the time. Replicas refuse commands by it, so it may only
@@ -68,14 +91,19 @@ func viewSize(v *api.View) int {
 func (c *Collection) size() int {
 	n := fixedBytes + len(c.Name) + len(c.HashName) + len(c.Options.Separator) + itemBytes*(len(c.Pending)+len(c.Unheard))
 	n += len(c.Payer)
-	n += c.policiesSize()
-	for j := range c.Unbuilt {
-		n += fixedBytes + len(c.Unbuilt[j].Spec.Name) + len(c.Unbuilt[j].Definition) + len(c.Unbuilt[j].Failed)
-	}
 	for _, u := range c.Options.Unique {
 		for _, path := range u.Fields {
 			n += itemBytes + len(path)
 		}
+	}
+	return n + c.definitionsSize()
+}
+
+// definitionsSize is the part of size for indexes and policies.
+func (c *Collection) definitionsSize() int {
+	n := c.policiesSize()
+	for j := range c.Unbuilt {
+		n += fixedBytes + len(c.Unbuilt[j].Spec.Name) + len(c.Unbuilt[j].Definition) + len(c.Unbuilt[j].Failed)
 	}
 	for j := range c.Indexes {
 		x := &c.Indexes[j]
@@ -331,7 +359,22 @@ func (s *State) PartitionsOf(id GroupID) []PartitionID {
 
 // Topology is the state as clients see it. Leaders are not part of the state:
 // whoever answers fills in what it knows.
+//
+// Clients fetch it after every change, so a large catalog is left out. Collections with computed fields stay,
+// because a transaction does not look a collection up to learn of those.
 func (s *State) Topology() api.Topology {
+	if s.Collections.live.Len() <= api.MaxTopologyCollections {
+		return s.FullTopology()
+	}
+	t := s.topologyWith(s.Collections.list(listExpanding, 0))
+	t.Unlisted = uint32(s.Collections.live.Len() - len(t.Collections))
+	return t
+}
+
+// FullTopology is Topology with all collections.
+func (s *State) FullTopology() api.Topology { return s.topologyWith(s.Collections.All()) }
+
+func (s *State) topologyWith(collections iter.Seq[*Collection]) api.Topology {
 	t := api.Topology{
 		ClusterID: s.ClusterID, Epoch: uint64(s.Epoch), Catalog: s.Catalog, Settings: s.Settings, Leaders: s.Leaders, Level: uint32(s.Level.orFirst()),
 		LeaderRegion: s.LeaderRegion,
@@ -339,7 +382,7 @@ func (s *State) Topology() api.Topology {
 		Owners:       make([]uint32, len(s.Owners)),
 		Groups:       make([]api.GroupInfo, 0, len(s.Groups)),
 		Nodes:        make([]api.NodeInfo, 0, len(s.Nodes)),
-		Collections:  make([]api.CollectionInfo, 0, s.Collections.Len()),
+		Collections:  []api.CollectionInfo{},
 	}
 	for p, g := range s.Owners {
 		t.Owners[p] = uint32(g)
@@ -354,7 +397,7 @@ func (s *State) Topology() api.Topology {
 	for _, n := range s.Nodes {
 		t.Nodes = append(t.Nodes, n.Info())
 	}
-	for c := range s.Collections.All() {
+	for c := range collections {
 		if !c.nameless() {
 			t.Collections = append(t.Collections, c.InfoForWriters())
 		}

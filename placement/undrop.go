@@ -134,8 +134,9 @@ func (u *Undrop) apply(s *State) *Result {
 	if no != nil {
 		return no
 	}
-	if s.Collections.Len()-s.Collections.retained >= MaxCollections {
-		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)", MaxCollections)
+	if s.Collections.Len()-s.Collections.retained >= s.maxCollections() {
+		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)",
+			s.maxCollections())
 	}
 	c := s.alter(all[len(all)-1])
 	c.setName(cmp.Or(u.To, u.Name))

@@ -145,7 +145,11 @@ func (r *Engine) topology(ctx context.Context, _ *auth.Principal, req *api.Topol
 	if _, e := r.ReadyView(); e != nil {
 		return nil, e
 	}
-	t := v.Topology()
+	topology := v.Topology
+	if req.Fresh { // clients list the collections with it
+		topology = v.FullTopology
+	}
+	t := topology()
 	r.FillLeaders(v, &t)
 	return &t, nil
 }

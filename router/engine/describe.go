@@ -21,6 +21,9 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 		if req.NamedAt != 0 {
 			return s.describeNamedAt(v, req)
 		}
+		if req.Dropped && (req.Database != "" || req.Paged || req.After != "") {
+			return nil, api.Refuse(api.CodeBadRequest, "dropped collections are described all together")
+		}
 		if req.Dropped && (req.Policies || req.PolicyHistory || req.AtTime != 0) {
 			return nil, api.Refuse(api.CodeBadRequest, "dropped collections are described without policies, and as they are now")
 		} else if req.Dropped {
@@ -32,8 +35,12 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 			later = v.Revisions(req.AtTime, false)
 		}
 		scope := s.e.Auth.ScopeOf(s.caller)
-		for c := range v.Collections.Named(req.Name) {
-			if !c.Dropping() {
+		candidates := v.Collections.Named(req.Name)
+		if req.Name == "" && req.Database != "" {
+			candidates = v.Collections.InDatabase(req.Database)
+		}
+		for c := range candidates {
+			if !c.Dropping() && isSelected(req, c.Name) {
 				d := describeCollection(c, req, scope.SeesDefinitions(c.Name))
 				if req.AtTime != 0 {
 					if e := describeEarlier(&d, c, req, later); e != nil {
@@ -43,8 +50,12 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 				all = append(all, d)
 			}
 		}
-		for _, view := range v.Views {
-			if _, hidden := v.Collection(view.Name); !hidden && (req.Name == "" || req.Name == view.Name) {
+		for i := range v.Views {
+			if !isSelected(req, v.Views[i].Name) {
+				continue
+			}
+			view := v.Views[i]
+			if _, hidden := v.Collection(view.Name); !hidden {
 				redacted := !scope.SeesDefinitions(view.Name)
 				if redacted {
 					view = api.View{Name: view.Name}
@@ -59,9 +70,34 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 			}
 			return nil, e
 		}
-		slices.SortFunc(all, func(a, b api.Descriptor) int { return strings.Compare(a.Collection.Name, b.Collection.Name) })
-		return &api.DescribeReply{Descriptors: all}, nil
+		return describeReply(all, req), nil
 	})
+}
+
+func isSelected(req *api.DescribeRequest, name string) bool {
+	inDatabase := req.Database == "" || req.Database == api.DatabaseOf(name)
+	return inDatabase && name > req.After && (req.Name == "" || req.Name == name)
+}
+
+// describePageBytes is nearly a frame, because only the descriptors of one page are of one state of the catalog.
+const describePageBytes = api.MaxFrameBytes - 1<<20
+
+// describeReply sorts descriptors by name, and keeps the first page of them if the request is paged.
+func describeReply(all []api.Descriptor, req *api.DescribeRequest) *api.DescribeReply {
+	slices.SortFunc(all, func(a, b api.Descriptor) int { return strings.Compare(a.Collection.Name, b.Collection.Name) })
+	if !req.Paged {
+		return &api.DescribeReply{Descriptors: all}
+	}
+	var encoded []byte
+	size := 0
+	for i := range all {
+		encoded = all[i].AppendTo(encoded[:0])
+		size += len(encoded)
+		if i > 0 && size > describePageBytes {
+			return &api.DescribeReply{Descriptors: all[:i], Next: all[i-1].Collection.Name}
+		}
+	}
+	return &api.DescribeReply{Descriptors: all}
 }
 
 // describeCollection omits the definitions that the user may not see.
@@ -90,7 +126,7 @@ func (s *Session) describeNamedAt(v *placement.View, req *api.DescribeRequest) (
 	var all []api.Descriptor
 	for c := range v.Collections.All() {
 		name := v.NameAt(c, req.NamedAt)
-		if name == "" {
+		if name == "" || !isSelected(req, name) {
 			continue
 		}
 		d := describeCollection(c, req, scope.SeesDefinitions(name) && scope.SeesDefinitions(c.Name))
@@ -102,8 +138,7 @@ func (s *Session) describeNamedAt(v *placement.View, req *api.DescribeRequest) (
 		}
 		all = append(all, d)
 	}
-	slices.SortFunc(all, func(a, b api.Descriptor) int { return strings.Compare(a.Collection.Name, b.Collection.Name) })
-	return &api.DescribeReply{Descriptors: all}, nil
+	return describeReply(all, req), nil
 }
 
 // describeEarlier replaces what a descriptor has of its collection's definition with that of req.AtTime.

@@ -244,6 +244,9 @@ const maxDebugged = 1000
 
 func collectionsOf(ctx context.Context, db *client.DB, status *client.ClusterStatus, b *bundle) []collectionDebug {
 	out := []collectionDebug{}
+	if err := listCollections(ctx, db, &status.Topology); err != nil {
+		b.missing("collections", err)
+	}
 	for i, info := range status.Topology.Collections {
 		one := collectionDebug{Name: info.Name, Number: info.ID, Indexes: []indexDebug{}}
 		if i < maxDebugged && !info.Dropping {

@@ -165,6 +165,18 @@ func (a *app) doctor(c *cli.Context) error {
 	return nil
 }
 
+// listCollections completes the topology of a large catalog.
+func listCollections(ctx context.Context, db *client.DB, t *client.Topology) error {
+	if t.Unlisted == 0 {
+		return nil
+	}
+	all, err := db.Collections(ctx)
+	if err == nil {
+		t.Collections, t.Unlisted = all, 0
+	}
+	return err
+}
+
 // examine runs the checks that need the cluster.
 func (a *app) examine(ctx context.Context, db *client.DB, k *checkup) error {
 	status, err := db.Status(ctx)
@@ -180,6 +192,9 @@ func (a *app) examine(ctx context.Context, db *client.DB, k *checkup) error {
 		k.add(ruleHealth, f)
 	}
 	k.add(ruleTLS, a.openPorts(ctx, topology.Nodes)...)
+	if err := listCollections(ctx, db, topology); err != nil {
+		k.add(ruleHealth, finding{"collections were not checked: " + err.Error(), "run idb doctor again"})
+	}
 	indexes, err := checkIndexes(ctx, db, topology.Collections)
 	if err != nil {
 		indexes = []finding{{"indexes were not checked: " + err.Error(), "run idb doctor again"}}

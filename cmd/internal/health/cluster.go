@@ -80,6 +80,7 @@ func Of(s *api.ClusterStatus) *Cluster {
 			c.Now = t
 		}
 	}
+	c.Collections = int(s.Topology.Unlisted)
 	for _, info := range s.Topology.Collections {
 		if !info.Dropping {
 			c.Collections++

@@ -131,8 +131,11 @@ const soon = 10 * time.Millisecond
 const whileMoving = 100 * time.Millisecond
 
 // recheckEvery is how often the indexes of all collections are compared, not only those that changed.
-// A recovery can take the catalog's version back.
-const recheckEvery = 30 * time.Second
+// A recovery can take the catalog's version back. Each collection adds recheckEach, which bounds the cost per second.
+const (
+	recheckEvery = 30 * time.Second
+	recheckEach  = 10 * time.Millisecond
+)
 
 func (r *Reconciler) loop(ctx context.Context) {
 	// What a change leads to takes a moment: a new leader commits an entry of
@@ -204,7 +207,8 @@ func (r *Reconciler) look(ctx context.Context) {
 	}
 	replicas := r.opts.Local.Replicas()
 	if now := time.Now(); now.After(r.recheck) {
-		r.checked, r.recheck = nil, now.Add(recheckEvery)
+		r.checked = nil
+		r.recheck = now.Add(recheckEvery + time.Duration(v.Collections.Len())*recheckEach)
 	}
 	for id, replica := range replicas {
 		replica.Checked = r.checked[id]

@@ -161,16 +161,14 @@ type txnListing struct {
 	*txnTable
 	group     uint32
 	m         router.Transactions
-	names     map[placement.CollectionID]string
+	view      *placement.View
 	documents int // remaining limit; 0 unless a single transaction is selected
 }
 
 // listLocal lists the transactions of a local leader, without confirming leadership.
 func (r *Committer) listLocal(q *txnRead, g router.Group) (*api.TxnList, error) {
-	l := txnListing{txnTable: newTxnTable(&q.list), group: uint32(q.group), m: g.Transactions(), names: map[placement.CollectionID]string{}}
-	for c := range r.Opts.Placement.View().Collections.All() {
-		l.names[c.ID] = c.Name
-	}
+	l := txnListing{txnTable: newTxnTable(&q.list), group: uint32(q.group), m: g.Transactions()}
+	l.view = r.Opts.Placement.View()
 	if selectsOne(&q.list) {
 		l.documents = api.MaxListedDocs
 	}
@@ -190,8 +188,8 @@ func (r *Committer) listLocal(q *txnRead, g router.Group) (*api.TxnList, error) 
 }
 
 func (l *txnListing) name(c placement.CollectionID) string {
-	if n, ok := l.names[c]; ok {
-		return n
+	if known := l.view.Collections.WithID(c); known != nil {
+		return known.Name
 	}
 	return fmt.Sprintf("collection %d", c)
 }

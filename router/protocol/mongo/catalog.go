@@ -44,6 +44,7 @@ func init() {
 
 // listed describes the collections and views that MongoDB's clients can name; db "": of all databases.
 func (c *call) listed(ctx context.Context, db string, req api.DescribeRequest) ([]api.Descriptor, error) {
+	req.Database = db
 	reply, e := c.engine.Describe(ctx, &req)
 	switch {
 	case e != nil && e.Code == api.CodeCollectionNotFound:

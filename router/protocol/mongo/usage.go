@@ -26,6 +26,9 @@ type latency struct {
 	buckets [32]atomic.Int64 // by the bit length of the microseconds
 }
 
+// maxLatencyNames bounds the memory of latencies, which take a kilobyte for each name.
+const maxLatencyNames = 10_000
+
 // latencies are those of this node's commands. They start over when there are too many names.
 type latencies struct {
 	of    sync.Map // [2]string{database, collection} → *[len(latencyKinds)]latency
@@ -49,7 +52,7 @@ func (l *latencies) record(c *call, cmd *command, took time.Duration) {
 	}
 	all, known := l.of.Load(key)
 	if !known {
-		if l.names.Add(1)%placement.MaxCollections == 0 {
+		if l.names.Add(1)%maxLatencyNames == 0 {
 			l.of.Clear()
 		}
 		all, _ = l.of.LoadOrStore([2]string{strings.Clone(key[0]), strings.Clone(key[1])}, new([len(latencyKinds)]latency))
