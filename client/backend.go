@@ -39,8 +39,12 @@ func (b *backend) CachedCollection(name string) *CollectionInfo {
 }
 
 func (b *backend) Collection(ctx context.Context, name string) (info CollectionInfo, err error) {
+	before := b.c.View()
 	err = b.c.Do(ctx, api.KindCollection, route.Read, &control{ask: &api.CollectionRequest{Name: name}, answer: &info})
 	if err == nil {
+		if before.IsLarge() {
+			before.Learn(info)
+		}
 		b.refresh(ctx, name, info.ID)
 	}
 	return info, during("its collection was looked up", err)
@@ -56,7 +60,11 @@ func (b *backend) CreateCollection(ctx context.Context, req *api.CreateCollectio
 
 // refresh fetches the topology if it lacks a collection, so that requests go directly to the leaders.
 func (b *backend) refresh(ctx context.Context, name string, number uint32) {
-	if v := b.c.View(); v == nil || !v.Numbered(name, number) {
+	v := b.c.View()
+	if v.IsLarge() && v.Collection(name) == nil {
+		return // the next write looks it up
+	}
+	if v == nil || !v.Numbered(name, number) {
 		_ = b.c.Refresh(ctx) // any node forwards without it
 	}
 }

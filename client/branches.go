@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -66,11 +67,23 @@ func (db *DB) CreateBranch(ctx context.Context, name string, o BranchOptions) (J
 
 // describeDatabase describes the collections and views of a database, or of all if it is empty.
 func (db *DB) describeDatabase(ctx context.Context, op, database string, req api.DescribeRequest) ([]api.Descriptor, error) {
-	var reply api.DescribeReply
-	err := db.control(ctx, op, api.KindDescribe, &req, &reply)
-	return slices.DeleteFunc(reply.Descriptors, func(d api.Descriptor) bool {
-		return database != "" && api.DatabaseOf(d.Collection.Name) != database
-	}), err
+	req.Database = cmp.Or(database, req.Database)
+	req.Paged = req.Name == "" && !req.Dropped
+	var all []api.Descriptor
+	for {
+		var reply api.DescribeReply
+		if err := db.control(ctx, op, api.KindDescribe, &req, &reply); err != nil {
+			return nil, err
+		}
+		all = append(all, reply.Descriptors...)
+		if reply.Next == "" {
+			break
+		}
+		req.After = reply.Next
+	}
+	return slices.DeleteFunc(all, func(d api.Descriptor) bool { // an older server ignores Database
+		return req.Database != "" && api.DatabaseOf(d.Collection.Name) != req.Database
+	}), nil
 }
 
 // branchOf returns the branch that a collection was copied for, if it is still in it.

@@ -140,7 +140,7 @@ func (db *DB) Ping(ctx context.Context) error {
 
 // Topology fetches the placement map, the nodes and the catalog, as the node
 // that answers knows them: also while nothing can be changed, and perhaps a
-// moment old.
+// moment old. Of more than 10,000 collections it has only the number (Unlisted); Collections lists them.
 func (db *DB) Topology(ctx context.Context) (*Topology, error) {
 	return db.topology(ctx, "topology", "", false)
 }
@@ -271,6 +271,13 @@ func (db *DB) collections(ctx context.Context, op, collection string) ([]Collect
 // DescribeCollection is one entry of the catalog, which is read as Collections
 // does.
 func (db *DB) DescribeCollection(ctx context.Context, name string) (CollectionInfo, error) {
+	if v := db.c.View(); v.IsLarge() {
+		var info CollectionInfo
+		err := db.controlNamed(ctx, "describe", name, api.KindCollection, &api.CollectionRequest{Name: name}, &info)
+		if err == nil || v.Topology.Unlisted > 0 { // otherwise the error names some that exist
+			return info, err
+		}
+	}
 	list, err := db.collections(ctx, "describe", name)
 	if err != nil {
 		return CollectionInfo{}, err

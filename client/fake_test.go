@@ -55,6 +55,8 @@ type cluster struct {
 	// behind: nodes have not heard of the newest collection, unless they are
 	// asked for what is there now.
 	behind atomic.Bool
+	// large: topologies leave the collections out.
+	large atomic.Bool
 	// deaf: polls of the topology bring no news.
 	deaf atomic.Bool
 
@@ -294,6 +296,9 @@ func (c *cluster) topology() api.Topology {
 		t.Groups = append(t.Groups, api.GroupInfo{ID: g, Replicas: ids, Leader: c.leaders[g], Term: 1})
 	}
 	t.Settings.ExplicitCollections, t.Leaders = c.explicit, c.places
+	if c.large.Load() {
+		t.Collections, t.Unlisted = nil, 100_000
+	}
 	if c.lagging.Load() {
 		t.Catalog, t.Collections = 0, nil
 	}

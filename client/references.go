@@ -36,10 +36,9 @@ func (c *Collection) References(ctx context.Context) ([]Reference, error) {
 
 // References returns the references of all collections whose definitions the user may see, by collection.
 func (db *DB) References(ctx context.Context) (map[string][]Reference, error) {
-	var reply api.DescribeReply
-	err := db.control(ctx, "list references", api.KindDescribe, &api.DescribeRequest{Policies: true}, &reply)
+	descriptors, err := db.describeDatabase(ctx, "list references", "", api.DescribeRequest{Policies: true})
 	byCollection := map[string][]Reference{}
-	for _, d := range reply.Descriptors {
+	for _, d := range descriptors {
 		if all, _ := referencesOf(d.Policies); all != nil {
 			byCollection[d.Collection.Name] = all
 		}

@@ -54,9 +54,8 @@ func (db *DB) DropView(ctx context.Context, name string) error {
 // Views lists the views by name. Pipeline and Collation are Raw. A view that the user may neither read
 // nor manage has only its Name.
 func (db *DB) Views(ctx context.Context) (views []View, err error) {
-	var reply api.DescribeReply
-	err = db.control(ctx, "list views", api.KindDescribe, &api.DescribeRequest{}, &reply)
-	for _, d := range reply.Descriptors {
+	all, err := db.describeDatabase(ctx, "list views", "", api.DescribeRequest{})
+	for _, d := range all {
 		if d.View != nil {
 			views = append(views, ViewOf(*d.View))
 		}

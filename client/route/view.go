@@ -2,11 +2,12 @@ package route
 
 import (
 	"cmp"
+	"sync"
 
 	"github.com/impossibledb/idb/client/api"
 )
 
-// View is one version of the topology. It never changes; a newer one replaces it.
+// View is one version of the topology. Only Learn changes it; a newer one replaces it.
 type View struct {
 	Topology api.Topology
 
@@ -15,23 +16,43 @@ type View struct {
 	nodes       map[string]*node
 	collections map[string]*api.CollectionInfo
 	region      *vicinity // of Options.Region; nil: it has no nodes
+
+	// learned has the *api.CollectionInfo of names that were looked up. It ends with the view, so an entry is
+	// stale no longer than the topology.
+	learned sync.Map
 }
+
+// largeCatalog is the number of collections from which a client looks one up instead of fetching all.
+const largeCatalog = 100
+
+// IsLarge reports whether the catalog is too large to fetch for one collection. v may be nil.
+func (v *View) IsLarge() bool {
+	return v != nil && len(v.collections)+int(v.Topology.Unlisted) >= largeCatalog
+}
+
+// Learn adds the result of a lookup that began after v was installed.
+func (v *View) Learn(info api.CollectionInfo) { v.learned.Store(info.Name, &info) }
 
 // Collection is the catalog's entry of a name; nil if there is none.
 func (v *View) Collection(name string) *api.CollectionInfo {
-	return v.collections[name]
+	if info := v.collections[name]; info != nil {
+		return info
+	}
+	learned, _ := v.learned.Load(name)
+	info, _ := learned.(*api.CollectionInfo)
+	return info
 }
 
 // Numbered says that the name is that of the collection of this number.
 func (v *View) Numbered(name string, number uint32) bool {
-	info := v.collections[name]
+	info := v.Collection(name)
 	return info != nil && info.ID == number
 }
 
 // Partition is where a document lives. It is not known for a collection that
 // this view does not know, because its separator is not.
 func (v *View) Partition(collection, id string) (uint32, bool) {
-	info := v.collections[collection]
+	info := v.Collection(collection)
 	if info == nil || len(v.owners) == 0 {
 		return 0, false
 	}
