@@ -266,6 +266,14 @@ part_scale() {
     "$GO" test ./cmd/internal/cli -run '^$' -bench '^BenchmarkScale$' -benchtime 10x
 }
 
+# COLLECTIONS collections with two indexes each: creation, idle cost, restart, growth, backup and restore
+part_catalog() {
+    measure cmd/internal/proof/chaos LargeCatalog -timeout 12h ${COLLECTIONS:+-catalog.collections "$COLLECTIONS"}
+}
+
+# the CPU time and the log entries of a new collection with an index, with 8 and with 80 shard groups
+part_catalogchange() { measure cmd/internal/proof/chaos CatalogChange; }
+
 # the time to the next write after a leader is killed, and after all nodes are
 part_failover() {
     measure cmd/internal/proof/chaos Failover
