@@ -79,6 +79,7 @@ type Command struct {
 	DropAll       *DropAll
 	SetGlobal     *SetGlobal
 	Converted     *Converted
+	Confirm       *Confirm
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By

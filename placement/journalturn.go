@@ -69,6 +69,9 @@ func (c *Command) changesJournal(v *View) bool {
 
 // proposeInTurn proposes a command at the leader. data is its encoding.
 func (s *Service) proposeInTurn(ctx context.Context, log Log, c *Command, data []byte) (*Result, error) {
+	if c.fitsConfirm(s.View()) {
+		return s.confirmations.propose(ctx, log, c)
+	}
 	closes := c.CloseJournal != nil
 	if s.opts.Now == nil || !closes && !c.changesJournal(s.View()) || mutant.On(mutant.JournalAhead) {
 		return proposeTo(ctx, log, data)

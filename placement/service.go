@@ -107,11 +107,12 @@ type Service struct {
 	reached bool // guarded by mu; the last member that a follower asked has answered
 	closed  bool // guarded by mu
 
-	refresh     refreshGate
-	turns       journalTurns
-	encoded     encodedState
-	downloading chan struct{} // of capacity 1; full during a download
-	caching     chan struct{} // of capacity 1; full while the cache file is written
+	refresh       refreshGate
+	confirmations confirmations
+	turns         journalTurns
+	encoded       encodedState
+	downloading   chan struct{} // of capacity 1; full during a download
+	caching       chan struct{} // of capacity 1; full while the cache file is written
 
 	ctx  context.Context // ends with Close
 	stop context.CancelFunc
