@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
@@ -73,11 +74,25 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 			break
 		}
 	}
-	next.built, next.done, next.since = true, nil, a.meta.clock
-	for _, s := range a.view.moves {
-		next.since = max(next.since, s.at) // of what arrives, the newest versions alone were looked at
-	}
+	a.finishBuild(&next)
 	return a.storeIndexes(c.Collection, set.with(&next))
+}
+
+// finishBuild marks an index as built, in a copy that is not published yet.
+func (a *applier) finishBuild(x *groupIndex) {
+	x.built, x.done, x.since = true, nil, a.meta.clock
+	for _, s := range a.view.moves {
+		x.since = max(x.since, s.at) // of what arrives, the newest versions alone were looked at
+	}
+}
+
+// hasNoRows reports whether the counts prove that a build would find nothing. Only owned partitions have counts.
+func (a *applier) hasNoRows(c placement.CollectionID) bool {
+	if mutant.On(mutant.IndexBuildSkipped) {
+		return true
+	}
+	hasRows := func(p placement.PartitionID) bool { return a.countsOf(countKey{p, c}).rows > 0 }
+	return len(a.view.resident()) == len(a.view.partitions) && !slices.ContainsFunc(a.view.partitions, hasRows)
 }
 
 // spanAfter returns the keys of a collection in a partition that follow a document, whose key is without the

@@ -267,7 +267,11 @@ func (a *applier) setIndexes(c *SetIndexes) error {
 		if err != nil {
 			return fmt.Errorf("index %d of collection %d: %w: %w", d.ID, c.Collection, err, ErrDamaged)
 		}
-		list = append(list, &groupIndex{Index: x, id: d.ID})
+		added := &groupIndex{Index: x, id: d.ID}
+		if a.level() >= placement.Level5 && a.hasNoRows(c.Collection) {
+			a.finishBuild(added)
+		}
+		list = append(list, added)
 	}
 	a.rebound = a.rebound || c.Bound != a.view.bound(c.Collection)
 	set := newIndexSet(c.At, c.Epoch, c.Bound, strings.Clone(c.Audited), list)

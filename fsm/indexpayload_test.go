@@ -41,8 +41,8 @@ func TestPayloadsFollowDocuments(t *testing.T) {
 	spec := api.IndexSpec{Name: "p", Kind: "payload", Version: index.Version2, Fields: []api.IndexField{{Path: "n"}}, Options: rawFilter(`{"a":1}`)}
 	for _, h := range []*historian{a, b} {
 		h.do(Command{SetIndexes: &SetIndexes{Collection: 1, At: 2, Indexes: []IndexDefinition{{ID: 2, Spec: spec}}}})
-		h.do(Command{BuildIndex: h.NextBuild()})
 	}
+	a.do(Command{BuildIndex: a.NextBuild()})
 	for _, op := range []api.WriteOp{api.OpPut, api.OpPut, api.OpDelete, api.OpPut, api.OpPut} {
 		a.write(1, 1, op, "written", 0)
 	}

@@ -19,7 +19,6 @@ func indexedGroups(t *testing.T) (a, b *historian) {
 	for _, h := range []*historian{a, b} {
 		h.do(Command{Raise: &Raise{To: placement.LatestLevel}})
 		h.do(Command{SetIndexes: &SetIndexes{Collection: 1, At: 1, Indexes: []IndexDefinition{{ID: 1, Spec: spec}}}})
-		h.do(Command{BuildIndex: h.NextBuild()})
 	}
 	return a, b
 }

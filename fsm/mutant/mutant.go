@@ -326,6 +326,7 @@ const (
 	IndexTxnUnkept     Name = "index-txn-unkept"      // transactions write no entries
 	AuditUnconfirmed   Name = "audit-unconfirmed"     // a new collection takes writes before the groups know that it is audited
 	AuditTxnLost       Name = "audit-txn-lost"        // what transactions write is not in the audit log
+	IndexBuildSkipped  Name = "index-build-skipped"   // an index of stored documents counts as built at once
 	IndexBuildShort    Name = "index-build-short"     // a build ends before its last documents
 	IndexUsedEarly     Name = "index-used-early"      // queries use an index that is not built
 	IndexTimeless      Name = "index-timeless"        // a read at a time reads the index as it is now

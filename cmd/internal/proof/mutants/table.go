@@ -160,6 +160,7 @@ var (
 	predecessor     = catcher{ring: "unit", pkg: "router/engine/admin", run: "^TestPredecessorIsNotReported$", seconds: 10}
 	outcomes        = catcher{ring: "unit", pkg: "shardgroup", run: "^TestProposalErrors$", seconds: 30}
 	changesClosed   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestChangesResolveIntents$", seconds: 30}
+	emptyIndex      = catcher{ring: "unit", pkg: "fsm", run: "^TestIndexOfEmptyCollection$", seconds: 10}
 	indexes         = catcher{ring: "unit", pkg: "fsm", run: "^TestIndexesFollowDocuments$", seconds: 30}
 	searchScores    = catcher{ring: "unit", pkg: "fsm/search", run: "^TestScoresAreClusterWide$", seconds: 20}
 	hooked          = catcher{ring: "unit", pkg: "router/engine/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
@@ -400,6 +401,7 @@ var table = []row{
 	{mutant.IndexTxnUnkept, "transactions write no index entries", indexes, `index .* of collection`, 3},
 	{mutant.AuditUnconfirmed, "a new collection takes writes before the groups know that it is audited", auditedFirst, `before every group`, 3},
 	{mutant.AuditTxnLost, "what transactions write is not in the audit log", auditedTxn, `recorded: `, 3},
+	{mutant.IndexBuildSkipped, "an index of stored documents counts as built at once", emptyIndex, `is built: true`, 1},
 	{mutant.IndexBuildShort, "a build ends before the last documents have entries", indexes, `index .* of collection`, 3},
 	{mutant.IndexTimeless, "a read at a time reads the index as it is now", indexes, `index .* of collection`, 3},
 	{mutant.UniqueUnheard, "groups take writes that do not know a unique index", uniqueUnheard, `a write of before`, 3},

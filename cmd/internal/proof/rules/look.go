@@ -183,8 +183,10 @@ func runLooks(r *Run, pool *enginePool, m mistake) {
 	for _, g := range s.groups {
 		g.propose(fsm.Command{SetIndexes: searchedBy("v")}, nil)
 		g.finish()
-		g.propose(fsm.Command{BuildIndex: g.m.NextBuild()}, nil)
-		g.finish()
+		if step := g.m.NextBuild(); step != nil {
+			g.propose(fsm.Command{BuildIndex: step}, nil)
+			g.finish()
+		}
 	}
 	faults := []int{0, 1, 3}[r.IntN(3)]
 	r.Play(txnSteps, []choice{
