@@ -147,7 +147,11 @@ func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next
 			}
 			x := a.view.indexes.Get(c).find(r.Index)
 			if x == nil {
-				continue // what has searched it is refused, or decided
+				// The index was dropped. The transaction can still commit, and no key tells what it has searched.
+				if a.level() >= placement.Level5 && !mutant.On(mutant.SearchEndsWithIndex) {
+					return h, nil
+				}
+				continue
 			}
 			if !looked {
 				var err error

@@ -114,3 +114,40 @@ func TestSearches(t *testing.T) {
 	r.verify()
 	r.interrupted(0).verify() // records of searches are read back
 }
+
+// A prepared transaction can commit after the index that it has searched is dropped, so no phantom may come
+// before it. Level 4 admits one, as released replicas do.
+func TestSearchOfDroppedIndex(t *testing.T) {
+	for level, want := range map[placement.Level]bool{placement.Level4: false, placement.Level5: true} {
+		r, apply := replicaAtLevel(t, level)
+		requests := uint64(0)
+		isLocked := func(c placement.CollectionID, id string) bool {
+			requests++
+			item := api.WriteItem{Op: api.OpPut, ID: id, Body: body(t, `{"n":2}`), RequestID: request(1, requests)}
+			e := apply(Command{Write: &Write{Partition: 1, Epoch: 1, Collection: c, Item: item}}).Wire.Error
+			return e != nil && e.Code == api.CodeLocked
+		}
+		isLocked(1, "first")
+		apply(Command{SetIndexes: &SetIndexes{Collection: 1, At: 1, Indexes: []IndexDefinition{{1, workIndexes[0]}}}})
+		apply(Command{BuildIndex: r.NextBuild()})
+		in, _ := index.Compared(index.GreaterOrEqual, doc.AppendInt(nil, 1))
+		search := txn.Range{Collection: 1, Index: 1, From: string(in.From), To: string(in.To), At: r.Clock()}
+		id := txn.ID{Time: 10, Random: [16]byte{1, 15: 1}}
+		prepare := &Prepare{Home: 9, Deadline: hlc.Max, Part: txn.Part{Ranges: []txn.Range{search}}}
+		vote := apply(Command{Txn: &Txn{ID: id, Partition: 2, Epoch: 1, Prepare: prepare}}).Txn.State
+		if vote != txn.Prepared || !isLocked(1, "phantom") {
+			t.Fatalf("the search is %v, and has no lock", vote)
+		}
+		apply(Command{SetIndexes: &SetIndexes{Collection: 1, At: 2}})
+		if got := isLocked(1, "phantom"); got != want {
+			t.Errorf("level %d: after the drop the range is locked: %t", level, got)
+		}
+		if isLocked(2, "other") {
+			t.Error("another collection is locked")
+		}
+		apply(Command{Txn: &Txn{ID: id, Partition: 2, Epoch: 1, Resolve: &Resolve{}}})
+		if isLocked(1, "phantom") {
+			t.Error("the lock outlives the transaction")
+		}
+	}
+}

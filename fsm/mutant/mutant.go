@@ -382,6 +382,7 @@ const (
 	AbsenceUnvalidated  Name = "absence-unvalidated"  // what was not there may have come
 	RangesUnvalidated   Name = "ranges-unvalidated"   // a range that was read may have changed
 	SearchesUnvalidated Name = "searches-unvalidated" // where an index was searched other documents may have come
+	SearchEndsWithIndex Name = "search-index-dropped" // the drop of an index unlocks what was searched in it
 	SearchesUnlocked    Name = "searches-unlocked"    // what a transaction has searched is not locked until the decision
 	AbortUnwritten      Name = "abort-unwritten"      // home says "aborted" without a tombstone
 	LatePrepare         Name = "late-prepare"         // a Prepare that comes after Done prepares again

@@ -185,6 +185,7 @@ var (
 	covers          = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestCoverPreservesRepresentation$", seconds: 30}
 	planned         = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestFindByIndex$", seconds: 60}
 	ruleLooks       = catcher{ring: "rules", pkg: "cmd/internal/proof/rules", run: "^TestLooks$", seeds: "-rules.seeds", seconds: 60}
+	droppedSearch   = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchOfDroppedIndex$", seconds: 10}
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
 	dependencies    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestDependenciesAfterAWrite$", seconds: 10}
@@ -464,6 +465,7 @@ var table = []row{
 	{mutant.ReadsUnvalidated, "what was read is not validated", ruleTxns, `no order explains`, 500},
 	{mutant.AbsenceUnvalidated, "absence is not validated", ruleTxns, `no order explains`, 500},
 	{mutant.SearchesUnvalidated, "where an index was searched other documents may have come", searches, `since the search`, 3},
+	{mutant.SearchEndsWithIndex, "the drop of an index unlocks its searches", droppedSearch, `is locked: false`, 1},
 	{mutant.SearchesUnlocked, "what a transaction has searched is not locked until the decision", searches, `while the search is prepared`, 3},
 	{mutant.RangesUnvalidated, "ranges are not validated", ruleTxns, `no order explains`, 1000},
 	{mutant.AbortUnwritten, "an abort without a tombstone", ruleTxns, `writes took effect|refused .* and took effect`, 1000},
