@@ -226,6 +226,7 @@ part_indexes() {
     LEADERS=together on_compare_cluster index_build
     "$GO" test ./fsm -run '^$' -bench '^BenchmarkIndexedWrites$'
     measure cmd/internal/proof/chaos GlobalIndex
+    measure cmd/internal/proof/chaos GlobalBulk
 }
 
 # automatic beside hand-picked indexes, a shift of the load and a harmful index (WORKLOAD, QUIET)

@@ -53,7 +53,7 @@ func BenchmarkLargeCatalog(b *testing.B) {
 		require(b, err)
 		found, err := client.Collect(last.Find(ctx, client.D{"customer": size - 1}))
 		if err != nil || len(all) < size || len(indexes) != 2 || len(found) != 1 {
-			b.Fatalf("%d collections; the last has %d indexes and %d matches: %v", len(all), len(indexes), len(found), err)
+			b.Fatalf("%d collections, %d indexes, %d matches: %v", len(all), len(indexes), len(found), err)
 		}
 	}
 	idle := func() {

@@ -64,3 +64,37 @@ func BenchmarkGlobalIndex(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkGlobalBulk measures writes of 1,000 documents at a time into a collection with a global index.
+func BenchmarkGlobalBulk(b *testing.B) {
+	const documents, rounds = 1000, 3
+	c, ctx := start(b, Options{Shards: 8}), within(b, time.Hour)
+	db := dial(b, c)
+	docs := db.Collection("orders")
+	index, err := docs.CreateIndex(ctx, client.Index{Fields: []string{"n"}, Global: true})
+	require(b, err)
+	require(b, docs.AwaitIndex(ctx, index.Name))
+	measure := func(name string, write func(round int) error) {
+		_, before := logEntries(b, db)
+		_, cpu := spend(b, c, func() {
+			for round := range rounds {
+				require(b, write(round))
+			}
+		})
+		_, after := logEntries(b, db)
+		b.ReportMetric((after-before)/rounds, "entries/"+name)
+		b.ReportMetric(1000*cpu.Seconds()/rounds, "CPU-ms/"+name)
+	}
+	measure("bulk", func(round int) error {
+		bulk := db.Bulk()
+		for i := range documents {
+			bulk.Put(docs, documentID(round*documents+i), client.D{"n": i, "round": round})
+		}
+		_, err := bulk.Do(ctx)
+		return err
+	})
+	measure("update", func(round int) error {
+		_, err := docs.UpdateWhere(ctx, client.D{"round": round}, client.Inc("n", 1))
+		return err
+	})
+}
