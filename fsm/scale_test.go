@@ -61,3 +61,17 @@ func TestCatalogChangeCost(t *testing.T) {
 		t.Error("the cost grows with the number of collections")
 	}
 }
+
+// Concurrent creations reach a group out of order. Only many such indexes are worth a pass over all.
+func TestLateIndexesAreFoundTogether(t *testing.T) {
+	r, apply := replicaAtLevel(t, placement.Level5)
+	for _, step := range []struct{ from, to, known int }{{100, 180, 80}, {1, 2, 80}, {2, 21, 100}} {
+		for i := step.from; i < step.to; i++ {
+			indexes := []IndexDefinition{{ID: placement.IndexID(i), Spec: workIndexes[0]}}
+			apply(Command{SetIndexes: &SetIndexes{Collection: placement.CollectionID(i), At: 1, Indexes: indexes}})
+		}
+		if _, err := r.LearnIndexes(1, true); err != nil || len(r.stats.of) != step.known {
+			t.Errorf("%+v: %d indexes have statistics, %v", step, len(r.stats.of), err)
+		}
+	}
+}

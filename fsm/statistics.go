@@ -173,7 +173,7 @@ func (s *statistics) missing(v *view) (todo []placement.IndexID) {
 	}
 	// Indexes may arrive out of order, and be dropped. Until this finds such a new one, only a query
 	// makes its statistics.
-	if n := v.owners.Len(); len(s.of) < n || len(s.of) > n+n/8 {
+	if n := v.owners.Len(); len(s.of) < n-n/8 || len(s.of) > n+n/8 {
 		for id := range v.owners.All() {
 			s.indexLocked(id)
 		}
