@@ -79,6 +79,7 @@ type Command struct {
 	DropAll       *DropAll
 	SetGlobal     *SetGlobal
 	Converted     *Converted
+	Confirm       *Confirm
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By
@@ -282,6 +283,7 @@ const (
 	kindWait     = 66 // question of a watcher
 	kindSnapshot = 67 // State and what was answered to requests
 	kindEntries  = 68 // log entries, for watchers
+	kindPart     = 69 // of a large state, for watchers
 )
 
 // Result is the answer to a command: what became of it, and the versions at

@@ -242,6 +242,7 @@ part_indexes() {
     LEADERS=together on_compare_cluster index_build
     "$GO" test ./fsm -run '^$' -bench '^BenchmarkIndexedWrites$'
     measure cmd/internal/proof/chaos GlobalIndex
+    measure cmd/internal/proof/chaos GlobalBulk
 }
 
 # automatic beside hand-picked indexes, a shift of the load and a harmful index (WORKLOAD, QUIET)
@@ -281,6 +282,14 @@ part_idle() {
 part_scale() {
     "$GO" test ./cmd/internal/cli -run '^$' -bench '^BenchmarkScale$' -benchtime 10x
 }
+
+# COLLECTIONS collections with two indexes each: creation, idle cost, restart, growth, backup and restore
+part_catalog() {
+    measure cmd/internal/proof/chaos LargeCatalog -timeout 12h ${COLLECTIONS:+-catalog.collections "$COLLECTIONS"}
+}
+
+# the CPU time and the log entries of a new collection with an index, with 8 and with 80 shard groups
+part_catalogchange() { measure cmd/internal/proof/chaos CatalogChange; }
 
 # the time to the next write after a leader is killed, and after all nodes are
 part_failover() {

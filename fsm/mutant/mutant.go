@@ -331,6 +331,7 @@ const (
 	IndexTxnUnkept     Name = "index-txn-unkept"      // transactions write no entries
 	AuditUnconfirmed   Name = "audit-unconfirmed"     // a new collection takes writes before the groups know that it is audited
 	AuditTxnLost       Name = "audit-txn-lost"        // what transactions write is not in the audit log
+	IndexBuildSkipped  Name = "index-build-skipped"   // an index of stored documents counts as built at once
 	IndexBuildShort    Name = "index-build-short"     // a build ends before its last documents
 	IndexUsedEarly     Name = "index-used-early"      // queries use an index that is not built
 	IndexTimeless      Name = "index-timeless"        // a read at a time reads the index as it is now
@@ -386,6 +387,7 @@ const (
 	AbsenceUnvalidated  Name = "absence-unvalidated"  // what was not there may have come
 	RangesUnvalidated   Name = "ranges-unvalidated"   // a range that was read may have changed
 	SearchesUnvalidated Name = "searches-unvalidated" // where an index was searched other documents may have come
+	SearchEndsWithIndex Name = "search-index-dropped" // the drop of an index unlocks what was searched in it
 	SearchesUnlocked    Name = "searches-unlocked"    // what a transaction has searched is not locked until the decision
 	AbortUnwritten      Name = "abort-unwritten"      // home says "aborted" without a tombstone
 	LatePrepare         Name = "late-prepare"         // a Prepare that comes after Done prepares again

@@ -160,6 +160,7 @@ var (
 	predecessor     = catcher{ring: "unit", pkg: "router/engine/admin", run: "^TestPredecessorIsNotReported$", seconds: 10}
 	outcomes        = catcher{ring: "unit", pkg: "shardgroup", run: "^TestProposalErrors$", seconds: 30}
 	changesClosed   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestChangesResolveIntents$", seconds: 30}
+	emptyIndex      = catcher{ring: "unit", pkg: "fsm", run: "^TestIndexOfEmptyCollection$", seconds: 10}
 	indexes         = catcher{ring: "unit", pkg: "fsm", run: "^TestIndexesFollowDocuments$", seconds: 30}
 	searchScores    = catcher{ring: "unit", pkg: "fsm/search", run: "^TestScoresAreClusterWide$", seconds: 20}
 	hooked          = catcher{ring: "unit", pkg: "router/engine/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
@@ -184,6 +185,7 @@ var (
 	covers          = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestCoverPreservesRepresentation$", seconds: 30}
 	planned         = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestFindByIndex$", seconds: 60}
 	ruleLooks       = catcher{ring: "rules", pkg: "cmd/internal/proof/rules", run: "^TestLooks$", seeds: "-rules.seeds", seconds: 60}
+	droppedSearch   = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchOfDroppedIndex$", seconds: 10}
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
 	dependencies    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestDependenciesAfterAWrite$", seconds: 10}
@@ -407,6 +409,7 @@ var table = []row{
 	{mutant.IndexTxnUnkept, "transactions write no index entries", indexes, `index .* of collection`, 3},
 	{mutant.AuditUnconfirmed, "a new collection takes writes before the groups know that it is audited", auditedFirst, `before every group`, 3},
 	{mutant.AuditTxnLost, "what transactions write is not in the audit log", auditedTxn, `recorded: `, 3},
+	{mutant.IndexBuildSkipped, "an index of stored documents counts as built at once", emptyIndex, `is built: true`, 1},
 	{mutant.IndexBuildShort, "a build ends before the last documents have entries", indexes, `index .* of collection`, 3},
 	{mutant.IndexTimeless, "a read at a time reads the index as it is now", indexes, `index .* of collection`, 3},
 	{mutant.UniqueUnheard, "groups take writes that do not know a unique index", uniqueUnheard, `a write of before`, 3},
@@ -469,6 +472,7 @@ var table = []row{
 	{mutant.ReadsUnvalidated, "what was read is not validated", ruleTxns, `no order explains`, 500},
 	{mutant.AbsenceUnvalidated, "absence is not validated", ruleTxns, `no order explains`, 500},
 	{mutant.SearchesUnvalidated, "where an index was searched other documents may have come", searches, `since the search`, 3},
+	{mutant.SearchEndsWithIndex, "the drop of an index unlocks its searches", droppedSearch, `is locked: false`, 1},
 	{mutant.SearchesUnlocked, "what a transaction has searched is not locked until the decision", searches, `while the search is prepared`, 3},
 	{mutant.RangesUnvalidated, "ranges are not validated", ruleTxns, `no order explains`, 1000},
 	{mutant.AbortUnwritten, "an abort without a tombstone", ruleTxns, `writes took effect|refused .* and took effect`, 1000},
