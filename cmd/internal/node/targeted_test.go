@@ -33,7 +33,7 @@ func TestMongoGlobalIndex(t *testing.T) {
 		{fmt.Sprintf(create, `,"global":true`), `all indexes already exist`},
 		{last, `"firstBatch":[{"_id":2}]`},
 		{`{"explain":` + last + `}`, `"indexName":"t"`},
-		{`{"update":"c","updates":[{"q":{"t":1},"u":{"$inc":{"at":5}}}]}`, `"nModified":1`},
+		{`{"update":"c","updates":[{"q":{"t":1,"at":{"$lt":2}},"u":{"$inc":{"at":5}}}]}`, `"nModified":1`},
 		{last, `"firstBatch":[{"_id":1}]`},
 		{`{"count":"c","query":{"t":1}}`, `{"n":2,`},
 		{fmt.Sprintf(modify, "t", false), `"global_old":true,"global_new":false`},
