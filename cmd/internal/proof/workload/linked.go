@@ -216,9 +216,9 @@ func (w *linkedClusters) compareAtRest(ctx context.Context) (*history.Anomaly, e
 }
 
 // without returns the documents of a that b lacks or has differently.
-func without(a, b map[string]linkedBody) map[string]linkedBody {
+func without[V comparable](a, b map[string]V) map[string]V {
 	a = maps.Clone(a)
-	maps.DeleteFunc(a, func(key string, body linkedBody) bool {
+	maps.DeleteFunc(a, func(key string, body V) bool {
 		other, ok := b[key]
 		return ok && other == body
 	})

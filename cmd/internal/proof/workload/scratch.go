@@ -60,21 +60,31 @@ func (s *scratch) Setup(ctx context.Context, db *client.DB) error {
 }
 
 func (s *scratch) Cleanup(ctx context.Context, db *client.DB) error {
-	list, err := db.Collections(ctx)
+	err := errors.Join(dropSelected(ctx, db, s.owns), Purge(ctx, db, s.owns))
 	if err != nil {
 		return fmt.Errorf("workload %s: %w", s.name, err)
 	}
-	var failed []error
-	own := func(name string) bool { return name == s.full("") || strings.HasPrefix(name, s.full("")+"-") }
+	return nil
+}
+
+// owns reports whether a collection belongs to the workload.
+func (s *scratch) owns(name string) bool {
+	return name == s.full("") || strings.HasPrefix(name, s.full("")+"-")
+}
+
+// dropSelected drops the collections whose names are selected.
+func dropSelected(ctx context.Context, db *client.DB, selected func(name string) bool) error {
+	list, err := db.Collections(ctx)
 	for _, c := range list {
-		if !own(c.Name) {
+		if !selected(c.Name) {
 			continue
 		}
-		if err := db.DropCollection(ctx, c.Name); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
-			failed = append(failed, fmt.Errorf("workload %s: %w", s.name, err))
+		failure := db.DropCollection(ctx, c.Name)
+		if !errors.Is(failure, client.ErrCollectionNotFound) {
+			err = errors.Join(err, failure)
 		}
 	}
-	return errors.Join(append(failed, Purge(ctx, db, own))...)
+	return err
 }
 
 // Purge frees the space of the dropped collections whose names are selected.

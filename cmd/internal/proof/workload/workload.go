@@ -89,6 +89,8 @@ type Options struct {
 	Mongo *mongo.Client
 	// Links are the clusters of the workload LinkedName.
 	Links *Links
+	// Standby is the second cluster of the workload StandbyName.
+	Standby *Standby
 	// Login connects as a user, for the workload MembersName. The cluster must have users.
 	Login func(ctx context.Context, user, password string) (*client.DB, error)
 }
@@ -194,6 +196,9 @@ func About(name string) string {
 	if name == LinkedName {
 		return "increments, writes, deletes and transactions in several linked clusters"
 	}
+	if name == StandbyName {
+		return "writes, deletes and transactions at a primary, and snapshots at its exact standby"
+	}
 	if name == MembersName {
 		return "reads, live queries and writes of a user whose memberships change"
 	}
@@ -223,6 +228,10 @@ func New(o Options, names ...string) ([]Workload, error) {
 	for _, name := range names {
 		if name == LinkedName && o.Links != nil {
 			all = append(all, newLinked(o))
+			continue
+		}
+		if name == StandbyName && o.Standby != nil {
+			all = append(all, newStandby(o))
 			continue
 		}
 		if name == MembersName && o.Login != nil {
