@@ -63,6 +63,10 @@ the replicas as idb check does and deletes the cluster.
 With --linked, it links a collection of its own between this cluster and the others,
 and writes to it in all of them. They must converge without losing a write.
 
+With --standby, it writes at this cluster and reads at its exact standby, which must
+show only states that the primary had, in their order. It changes no link or role.
+The exit code is 5 if the other cluster is not such a standby, or is not streaming.
+
 The exit code is 0 if no anomaly was found, and 1 otherwise.
 
 Examples:
@@ -87,6 +91,7 @@ Examples:
 			&cli.StringFlag{Name: "faults", Usage: "`KIND,...`: " + strings.Join(chaos.Kinds, ", ") + ", all or none", DefaultText: "all"},
 			&cli.BoolFlag{Name: "maintenance", Usage: "with --local: add index builds, restores, resizing and idb check"},
 			&cli.StringFlag{Name: "linked", Usage: "`ADDR,...`: test links with these clusters; one node of each"},
+			&cli.StringFlag{Name: "standby", Usage: "`ADDR`: test this exact standby of the cluster; one node"},
 			&cli.StringFlag{Name: "report", Usage: "`FILE.html`: write a report with the timeline and anomalies, and FILE.json"},
 			&cli.Uint64Flag{Name: "seed", Usage: "`N`: random seed for the clients", DefaultText: "from the clock"},
 			&cli.BoolFlag{Name: "clean", Usage: "only drop the collections that interrupted runs left behind"},
@@ -170,6 +175,12 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 	if err := f.local(c); err != nil {
 		return f, err
 	}
+	if c.IsSet("standby") {
+		err := f.standby(c)
+		if err != nil {
+			return f, err
+		}
+	}
 	if c.IsSet("linked") {
 		err := rejectFlags(c, "--linked cannot be combined with --%s", "local", "workload", "protocol", "clean")
 		if err != nil {
@@ -182,6 +193,18 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 	}
 	f.Patience, err = a.timeout(c, verifyPatience)
 	return f, err
+}
+
+// standby checks the flags of a run with --standby.
+func (f *verifyFlags) standby(c *cli.Context) error {
+	if c.String("standby") == "" {
+		return exit.Usagef("idb verify: --standby needs the address of a node")
+	}
+	if f.Clients < 2 {
+		return exit.Usagef("idb verify: --standby needs at least 2 clients: one writes, and one reads")
+	}
+	f.Workloads = []string{workload.StandbyName}
+	return rejectFlags(c, "--standby cannot be combined with --%s", "local", "linked", "workload", "protocol")
 }
 
 func (a *app) verify(c *cli.Context) error {
@@ -220,12 +243,24 @@ func (a *app) verify(c *cli.Context) error {
 			f.Links.Clusters = append(f.Links.Clusters, workload.LinkedCluster{Name: addr, DB: other})
 		}
 	}
+	if c.IsSet("standby") {
+		addr := c.String("standby")
+		other, err := a.connectLinked(c.Context, addr, f.Patience)
+		if err != nil {
+			return fmt.Errorf("verify: --standby %s: %w", addr, err)
+		}
+		defer other.Close()
+		f.Standby, err = workload.FindStandby(c.Context, db, other)
+		if err != nil {
+			return fmt.Errorf("verify: --standby %s: %w", addr, err)
+		}
+	}
 	left, err := verify.Leftovers(c.Context, db)
 	if err != nil {
 		return err
 	}
 	if c.Bool("clean") {
-		return a.removeLeftovers(c.Context, db, left, c.Bool("yes"))
+		return a.removeLeftovers(c.Context, db, f.Standby, left, c.Bool("yes"))
 	}
 	a.mentionLeftovers(left)
 	a.say("verify: %s for %v", display.Plural(f.Clients, "client"), f.Duration)
@@ -422,8 +457,10 @@ func (a *app) mentionLeftovers(left []verify.Leftover) {
 	}
 }
 
-// removeLeftovers drops what interrupted runs have left.
-func (a *app) removeLeftovers(ctx context.Context, db *client.DB, left []verify.Leftover, all bool) error {
+// removeLeftovers drops what interrupted runs have left. standby may be nil.
+func (a *app) removeLeftovers(
+	ctx context.Context, db *client.DB, standby *workload.Standby, left []verify.Leftover, all bool,
+) error {
 	var names []string
 	kept := 0
 	for _, l := range left {
@@ -434,7 +471,7 @@ func (a *app) removeLeftovers(ctx context.Context, db *client.DB, left []verify.
 		names = append(names, l.Name)
 		a.say("removing %s", l.Name)
 	}
-	err := verify.Remove(ctx, db, names)
+	err := verify.Remove(ctx, db, standby, names)
 	if errors.As(err, new(*client.Error)) {
 		return fmt.Errorf("not everything was removed: %w", err)
 	}

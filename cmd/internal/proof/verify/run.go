@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -66,6 +67,8 @@ type Options struct {
 	Mongo *mongo.Client
 	// Links are the clusters of the linked workload, including this one. May be nil.
 	Links *workload.Links
+	// Standby is the second cluster of the standby workload. May be nil.
+	Standby *workload.Standby
 	// Progress is told what is going on, from several goroutines. May be nil.
 	Progress func(Progress)
 }
@@ -113,6 +116,10 @@ type Progress struct {
 
 // lateCreation is how long a creation that nobody waits for may take.
 const lateCreation = 300 * time.Millisecond
+
+// standbyPatience is the additional time for a standby to follow a creation or removal. An idle link may take five
+// seconds to report its position.
+const standbyPatience = 30 * time.Second
 
 // connections of a run: several, so that clients meet different nodes.
 const connections = 3
@@ -197,6 +204,9 @@ func (e *LeftError) Unwrap() error { return e.Err }
 
 // catalogPatience is how long the creation or removal of all workloads' collections may take.
 func (r *run) catalogPatience() time.Duration {
+	if r.o.Standby != nil {
+		return r.o.Patience + standbyPatience
+	}
 	return r.o.Patience * time.Duration(1+len(r.o.Workloads)/5)
 }
 
@@ -211,15 +221,22 @@ func (r *run) clean(ctx context.Context) error {
 	if r.o.Links != nil {
 		err := r.o.Links.Drop(bounded)
 		for _, c := range r.o.Links.Clusters {
-			_, failure := removeRun(bounded, c.DB, r.prefix)
+			_, failure := removeRun(bounded, c.DB, nil, r.prefix)
 			err = errors.Join(err, failure)
 		}
 		if err != nil {
 			return &LeftError{Prefix: r.prefix, Err: err}
 		}
 	}
+	if r.o.Standby != nil {
+		own := func(name string) bool { return strings.HasPrefix(name, r.prefix+"-") }
+		err := r.o.Standby.Remove(bounded, r.dbs[0], own)
+		if err != nil {
+			return &LeftError{Prefix: r.prefix, Err: err}
+		}
+	}
 	for {
-		n, err := removeRun(bounded, r.dbs[0], r.prefix)
+		n, err := removeRun(bounded, r.dbs[0], r.o.Standby, r.prefix)
 		if err != nil {
 			return &LeftError{Prefix: r.prefix, Err: err}
 		}
@@ -239,7 +256,7 @@ func (r *run) clean(ctx context.Context) error {
 func (r *run) round(ctx context.Context, n int) error {
 	ws, err := workload.New(workload.Options{
 		Prefix: fmt.Sprintf("%s-%d", r.prefix, n), Start: r.start, Tolerate: r.o.Tolerate, Mongo: r.o.Mongo, Links: r.o.Links,
-		SharedClock: r.o.SharedClock,
+		SharedClock: r.o.SharedClock, Standby: r.o.Standby,
 	}, r.o.Workloads...)
 	if err != nil {
 		return err

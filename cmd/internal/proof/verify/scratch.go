@@ -53,8 +53,8 @@ func Leftovers(ctx context.Context, db *client.DB) (left []Leftover, err error) 
 	return left, nil
 }
 
-// Remove drops collections; those that are gone already are no failure.
-func Remove(ctx context.Context, db *client.DB, names []string) error {
+// Remove drops collections; those that are gone already are no failure. standby may be nil.
+func Remove(ctx context.Context, db *client.DB, standby *workload.Standby, names []string) error {
 	var failed []error
 	for _, name := range names {
 		if strings.HasSuffix(name, "-consumer") { // that workload has a consumer group of the same name
@@ -71,12 +71,16 @@ func Remove(ctx context.Context, db *client.DB, names []string) error {
 			failed = append(failed, err)
 		}
 	}
-	failed = append(failed, workload.Purge(ctx, db, func(name string) bool { return slices.Contains(names, name) }))
+	purge := workload.Purge
+	if standby != nil && len(names) > 0 {
+		purge = standby.Remove
+	}
+	failed = append(failed, purge(ctx, db, func(name string) bool { return slices.Contains(names, name) }))
 	return errors.Join(failed...)
 }
 
 // removeRun drops everything of a run, and says how much that was.
-func removeRun(ctx context.Context, db *client.DB, prefix string) (int, error) {
+func removeRun(ctx context.Context, db *client.DB, standby *workload.Standby, prefix string) (int, error) {
 	left, err := Leftovers(ctx, db)
 	if err != nil {
 		return 0, err
@@ -87,5 +91,5 @@ func removeRun(ctx context.Context, db *client.DB, prefix string) (int, error) {
 			names = append(names, l.Name)
 		}
 	}
-	return len(names), Remove(ctx, db, names)
+	return len(names), Remove(ctx, db, standby, names)
 }
