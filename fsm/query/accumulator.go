@@ -26,6 +26,7 @@ type accumulation struct {
 	parse func(p *parser, a *Accumulator, v doc.Raw) error // nil: the argument is one expression
 	begin func(a *Accumulator, n int) tally
 	small bool // its state is no larger for many documents than for one
+	isSum bool // its tally is a sumTally
 }
 
 // tally is what an accumulator has seen of one group. It keeps nothing of the
@@ -47,9 +48,9 @@ var accumulations = map[string]*accumulation{}
 
 func init() {
 	for _, op := range []accumulation{
-		{name: "$sum", begin: func(*Accumulator, int) tally { return &sumTally{} }, small: true},
-		{name: "$avg", begin: func(*Accumulator, int) tally { return &sumTally{mean: true} }, small: true},
-		{name: "$count", parse: parseCount, begin: func(*Accumulator, int) tally { return &sumTally{} }, small: true},
+		{name: "$sum", begin: func(*Accumulator, int) tally { return &sumTally{} }, small: true, isSum: true},
+		{name: "$avg", begin: func(*Accumulator, int) tally { return &sumTally{mean: true} }, small: true, isSum: true},
+		{name: "$count", parse: parseCount, begin: func(*Accumulator, int) tally { return &sumTally{} }, small: true, isSum: true},
 		{name: "$min", begin: func(*Accumulator, int) tally { return &extremeTally{sign: -1} }, small: true},
 		{name: "$max", begin: func(*Accumulator, int) tally { return &extremeTally{sign: 1} }, small: true},
 		{name: "$first", begin: func(*Accumulator, int) tally { return &endTally{} }, small: true},

@@ -14,6 +14,8 @@ type Grouping struct {
 	id     *expr
 	names  []string
 	fields []*Accumulator
+	places []int      // of each field in a group's sums, or in its rest
+	sums   int        // how many fields are in sums
 	before []rowStage // see unwind.go
 	raw    doc.Raw
 	opts   Options
@@ -47,7 +49,12 @@ func (p *parser) grouping(raw doc.Raw) (_ *Grouping, err error) {
 		if err != nil {
 			return nil, err
 		}
-		g.names, g.fields = append(g.names, name), append(g.fields, a)
+		place := len(g.fields) - g.sums
+		if a.op.isSum {
+			place = g.sums
+			g.sums++
+		}
+		g.names, g.fields, g.places = append(g.names, name), append(g.fields, a), append(g.places, place)
 	}
 	if g.id == nil {
 		return nil, top.bad(15955, "a group needs the field _id, which tells groups apart (null: all documents are one)")
@@ -105,17 +112,16 @@ type Groups struct {
 	// a document with too many rows fails with CodeQueryTooLarge.
 	Overflow func() error
 
+	groupTable
 	by    *Grouping
-	place map[string]int // in all, by key
-	all   []group
 	size  int
 	fixed int // of size: the part that partials do not have
 
 	m    matcher // for one document after the other
 	rows int     // that the current document was unwound into
-	// written has places by _ids as documents have them, which saves making their keys. It has
-	// the first maxWritten short ones.
-	written map[string]int
+	// written has groups by their _ids as documents have them, which saves making their keys. It has
+	// the first maxWritten short ones, and is of no use if the groups are more.
+	written map[string]*group
 	// pushed has the bytes that large lists of $push and $concatArrays had when they were flushed.
 	pushed map[pushedList]int
 }
@@ -131,15 +137,9 @@ const (
 	maxSumState     = 64 // bytes
 )
 
-type group struct {
-	key     string // equal for equal _ids
-	id      doc.Raw
-	tallies []tally
-}
-
 // Begin gives an empty gathering.
 func (g *Grouping) Begin() *Groups {
-	return &Groups{by: g, place: map[string]int{}, written: map[string]int{}}
+	return &Groups{by: g, written: map[string]*group{}}
 }
 
 // Len is the number of groups, Size about how many bytes they take.
@@ -156,8 +156,7 @@ func (g *Groups) Adopt(from *Groups) bool {
 	if len(g.all) > 0 || g.by != from.by {
 		return false
 	}
-	g.all, from.all = from.all, g.all
-	g.place, from.place = from.place, g.place
+	g.groupTable, from.groupTable = from.groupTable, g.groupTable
 	g.written, from.written = from.written, g.written
 	g.size, g.fixed = from.size, from.fixed
 	from.size, from.fixed = 0, 0
@@ -196,15 +195,15 @@ func (g *Groups) add(m *matcher) error {
 		return err
 	}
 	for i, a := range g.by.fields {
-		t := one.tallies[i]
-		if sum, ok := t.(*sumTally); ok { // most are, and their size is fixed
+		if a.op.isSum { // its size is fixed
 			v, err := m.eval.run(a.of)
 			if err != nil {
 				return err
 			}
-			sum.addNumber(v)
+			one.sums[g.by.places[i]].addNumber(v)
 			continue
 		}
+		t := g.tally(one, i)
 		before, start := t.size(), m.eval.mark()
 		if err := a.take(m, t); err != nil {
 			return err
@@ -223,15 +222,15 @@ func (g *Groups) add(m *matcher) error {
 // if the merged value of a group is already certain to be too large.
 func (g *Groups) Flush() error {
 	for _, one := range g.all {
-		for i, t := range one.tallies {
-			list, ok := t.(*listTally)
+		for i := range g.by.fields {
+			list, ok := g.tally(one, i).(*listTally)
 			if !ok || len(list.all) < keepBuffer {
 				continue
 			}
 			if g.pushed == nil {
 				g.pushed = map[pushedList]int{}
 			}
-			at := pushedList{one.key, i}
+			at := pushedList{string(one.key), i}
 			g.pushed[at] += len(list.all)
 			if err := g.by.fields[i].tooLarge(g.pushed[at]); err != nil {
 				return err
@@ -239,8 +238,16 @@ func (g *Groups) Flush() error {
 		}
 	}
 	g.size, g.fixed = 0, 0
-	g.all, g.place, g.written = nil, map[string]int{}, map[string]int{}
+	g.groupTable, g.written = groupTable{}, map[string]*group{}
 	return nil
+}
+
+// tally returns a group's state of the field with an index.
+func (g *Groups) tally(one *group, field int) tally {
+	if g.by.fields[field].op.isSum {
+		return &one.sums[g.by.places[field]]
+	}
+	return one.rest[g.by.places[field]]
 }
 
 // find gives the group of an _id.
@@ -248,28 +255,53 @@ func (g *Groups) find(e *evaluator, id doc.Raw) (*group, error) {
 	if nullish(id) {
 		id = null
 	}
-	if i, ok := g.written[string(id)]; ok {
-		return &g.all[i], nil
+	few := len(g.all) <= maxWritten
+	if few {
+		if one := g.written[string(id)]; one != nil {
+			return one, nil
+		}
 	}
-	one, err := g.findKey(e, id)
-	if err == nil && len(id) <= maxWrittenBytes && len(g.written) < maxWritten {
-		g.written[string(id)] = g.place[one.key]
-	}
-	return one, err
-}
-
-func (g *Groups) findKey(e *evaluator, id doc.Raw) (*group, error) {
 	start := len(e.buf)
 	collated := e.collated(id)
 	from := len(e.buf)
 	e.buf = doc.AppendOrderedKey(e.buf, collated)
-	key := e.buf[from:]
-	defer func() { e.buf = e.buf[:start] }()
-	if i, ok := g.place[string(key)]; ok {
-		g.all[i].named(id)
-		return &g.all[i], nil
+	one, err := g.findKey(e.buf[from:], id)
+	if err == nil && few && len(id) <= maxWrittenBytes && len(g.written) < maxWritten {
+		g.written[string(id)] = one
 	}
-	return g.begin(string(key), bytes.Clone(id))
+	e.buf = e.buf[:start]
+	return one, err
+}
+
+// findKey gives the group of a key, which it begins if there is none.
+func (g *Groups) findKey(key []byte, id doc.Raw) (*group, error) {
+	s := g.slot(key)
+	if s.group != nil {
+		s.group.named(id)
+		return s.group, nil
+	}
+	rest := make([]tally, 0, len(g.by.fields)-g.by.sums)
+	for _, a := range g.by.fields {
+		if a.op.isSum {
+			continue
+		}
+		t, err := a.tally(id)
+		if err != nil {
+			return nil, err
+		}
+		rest = append(rest, t)
+		g.size += t.size() + 16
+	}
+	one := g.insert(s, key, id, g.by.sums)
+	one.rest = rest
+	for i, a := range g.by.fields {
+		if a.op.isSum {
+			one.sums[g.by.places[i]].mean = a.op.name == "$avg"
+		}
+	}
+	g.size += 2*len(key) + len(id) + 120 + g.by.sums*(sumBytes+16)
+	g.fixed += len(key) + 110 + g.by.sums*(sumBytes+16-maxSumState)
+	return one, nil
 }
 
 // named takes another _id of the group, which is equal. Of equal ones that are written differently,
@@ -280,34 +312,14 @@ func (g *group) named(id doc.Raw) {
 	}
 }
 
-func (g *Groups) begin(key string, id doc.Raw) (*group, error) {
-	one := group{key: key, id: id, tallies: make([]tally, len(g.by.fields))}
-	g.size += 2*len(key) + len(id) + 120
-	g.fixed += len(key) + 110
-	for i, a := range g.by.fields {
-		t, err := a.tally(id)
-		if err != nil {
-			return nil, err
-		}
-		one.tallies[i] = t
-		g.size += t.size() + 16
-		if _, isSum := t.(*sumTally); isSum {
-			g.fixed += t.size() + 16 - maxSumState
-		}
-	}
-	g.place[key] = len(g.all)
-	g.all = append(g.all, one)
-	return &g.all[len(g.all)-1], nil
-}
-
 // Partial is a group as a value, which Merge of another gathering takes:
 //
 //	[key, _id, state …]
 func (g *Groups) Partial(dst []byte, i int) []byte {
-	one := &g.all[i]
-	dst = append(doc.AppendBytes(doc.AppendArrayHead(dst, 2+len(one.tallies)), []byte(one.key)), one.id...)
-	for _, t := range one.tallies {
-		dst = t.state(dst)
+	one := g.all[i]
+	dst = append(doc.AppendBytes(doc.AppendArrayHead(dst, 2+len(g.by.fields)), one.key), one.id...)
+	for k := range g.by.fields {
+		dst = g.tally(one, k).state(dst)
 	}
 	return dst
 }
@@ -322,25 +334,28 @@ func PartialKey(partial doc.Raw) []byte {
 // Merge takes a group of another gathering, whose documents come behind those that are
 // here already.
 func (g *Groups) Merge(partial doc.Raw) error {
-	parts := items(partial)
-	if len(parts) != 2+len(g.by.fields) {
+	if partial.Kind() != doc.KindArray || partial.Len() != 2+len(g.by.fields) {
 		return (*place)(nil).failed(1, "a group of another node cannot be read")
 	}
-	key, _ := parts[0].Bytes()
-	i, ok := g.place[string(key)]
-	if !ok {
-		if _, err := g.begin(string(key), bytes.Clone(parts[1])); err != nil {
-			return err
-		}
-		i = len(g.all) - 1
+	parts := partial.Iter()
+	parts.Next()
+	key, _ := parts.Value().Bytes()
+	parts.Next()
+	one, err := g.findKey(key, parts.Value())
+	if err != nil {
+		return err
 	}
-	g.all[i].named(parts[1])
-	m := newMatcher(doc.EmptyMap(), doc.Meta{}, &g.by.opts)
-	defer m.done()
+	var e *evaluator // sums need none
+	if len(one.rest) > 0 {
+		m := newMatcher(doc.EmptyMap(), doc.Meta{}, &g.by.opts)
+		defer m.done()
+		e = &m.eval
+	}
 	for k, a := range g.by.fields {
-		t := g.all[i].tallies[k]
+		parts.Next()
+		t := g.tally(one, k)
 		before := t.size()
-		if err := t.merge(&m.eval, a, parts[2+k]); err != nil {
+		if err := t.merge(e, a, parts.Value()); err != nil {
 			return err
 		}
 		g.size += t.size() - before
@@ -350,21 +365,17 @@ func (g *Groups) Merge(partial doc.Raw) error {
 
 // Sort puts the groups in the order of their keys.
 func (g *Groups) Sort() {
-	slices.SortFunc(g.all, func(a, b group) int { return bytes.Compare([]byte(a.key), []byte(b.key)) })
-	for i := range g.all {
-		g.place[g.all[i].key] = i
-	}
-	clear(g.written)
+	slices.SortFunc(g.all, func(a, b *group) int { return bytes.Compare(a.key, b.key) })
 }
 
 // Result is the document of a group.
 func (g *Groups) Result(i int) doc.Raw {
-	one := &g.all[i]
+	one := g.all[i]
 	m := newMatcher(doc.EmptyMap(), doc.Meta{}, &g.by.opts)
 	defer m.done()
 	out := append(doc.AppendString(doc.AppendMapHead(nil, 1+len(g.by.names)), doc.FieldID), one.id...)
 	for k, a := range g.by.fields {
-		out = one.tallies[k].value(doc.AppendString(out, g.by.names[k]), &m.eval, a)
+		out = g.tally(one, k).value(doc.AppendString(out, g.by.names[k]), &m.eval, a)
 	}
 	return out
 }

@@ -78,7 +78,10 @@ func (t *sumTally) value(dst []byte, e *evaluator, _ *Accumulator) []byte {
 	return append(dst, t.result(e)...)
 }
 
-func (t *sumTally) size() int { return 160 }
+// sumBytes is the size of a sumTally, with the digits of a decimal.
+const sumBytes = 160
+
+func (t *sumTally) size() int { return sumBytes }
 
 // result is the sum, or the mean: the sum divided by the number of numbers, and null if there were none.
 func (t *sumTally) result(e *evaluator) doc.Raw {
