@@ -193,7 +193,14 @@ func (x *execution) withinBudget() bool {
 
 func (x *execution) spent() float64 { return x.wasted + x.Spent(x.ran.All(), x.ran.Docs) }
 
-func (x *execution) timeIsUp() bool { return time.Since(x.start) > TimeSlice }
+// timeIsUp gives a request with many groups more time, because the next one would begin and return most of them again.
+func (x *execution) timeIsUp() bool {
+	slice := TimeSlice
+	if x.out.Groups != nil && x.out.Groups.Len() > manyGroups {
+		slice *= 3
+	}
+	return time.Since(x.start) > slice
+}
 
 func (x *execution) maxExamined() uint64 { return uint64(cmp.Or(x.q.MaxExamined, defaultExamined)) }
 

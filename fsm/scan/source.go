@@ -29,6 +29,8 @@ const (
 	maxIntersected = 200_000
 	// maxGrouped bounds the documents that a request groups. The more they are, the fewer partial groups the gateway merges.
 	maxGrouped = 1_000_000
+	// manyGroups is above how many groups their partial results take a notable part of a time slice.
+	manyGroups = 10_000
 	// manyLookups is after how many documents an index scan is a large read.
 	manyLookups = 128
 	// fewDocuments is the initial capacity for candidates and matches.

@@ -2,7 +2,6 @@ package pipeline
 
 import (
 	"context"
-	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -11,14 +10,16 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Pages is the operator at a leaf of a query. Each batch is one page of a find: stored documents, or
-// parts of groups.
+// Pages is the operator at a leaf of a query. Each batch is one page of a find.
 type Pages struct {
 	Read    func(context.Context, api.FindRequest) (*api.FindPage, error)
 	Request api.FindRequest // Limit counts the documents of all pages
 
 	next, last position // of the next page, and of the one before
 }
+
+// longReader is the FindRequest.Reader of a query that will read on, so that exec holds its history.
+const longReader = "a query"
 
 // position is where a page begins.
 type position struct {
@@ -43,16 +44,13 @@ func (p *Pages) Next(ctx context.Context, out *exec.Batch) error {
 		if req.Limit > 0 {
 			req.Limit -= p.next.before
 		} else if req.Reader == "" {
-			req.Reader = "a query" // it will read on, so exec holds its history
+			req.Reader = longReader
 		}
 		page, err := p.Read(ctx, req)
 		if err != nil {
 			return err
 		}
-		out.Docs = slices.Grow(page.Docs, doc.Raw(page.Values).Len())
-		for it := doc.Raw(page.Values).Iter(); it.Next(); {
-			out.Docs = append(out.Docs, api.Document{Body: it.Value()})
-		}
+		out.Docs = page.Docs
 		n := uint64(len(out.Docs))
 		p.last, p.next = p.next, position{page.Cursor, p.next.before + n, len(page.Cursor) == 0 || req.Limit > 0 && n >= req.Limit}
 	}
@@ -99,7 +97,7 @@ func (s *Scan) Next(ctx context.Context) (doc.Raw, error) {
 // whole is a document as the request shows it.
 func (s *Scan) whole(d *api.Document, req *api.FindRequest) doc.Raw {
 	switch {
-	case len(req.Fields) > 0 || req.Want == api.WantParts:
+	case len(req.Fields) > 0:
 		return d.Body
 	case req.Foreign:
 		s.buffer = doc.AppendForeign(s.buffer[:0], d.ID, d.Body)

@@ -213,9 +213,38 @@ func (s Collections) GroupParts(collection string, ask Ask, group doc.Raw) Sourc
 		return nil
 	}
 	req := s.request(collection, &ask)
-	req.Want, req.Group = api.WantParts, group
-	return s.Scan(req, ask.Uses)
+	req.Want, req.Group, req.Reader = api.WantParts, group, longReader
+	return &partialGroups{snapshot: s.Snapshot, request: req, uses: ask.Uses}
 }
+
+// partialGroups is a Source of unmerged groups.
+type partialGroups struct {
+	snapshot *Snapshot
+	request  api.FindRequest // of the next page
+	uses     *[]api.IndexUse
+	page     doc.Iter
+	bytes    int // of the page
+	ended    bool
+}
+
+func (g *partialGroups) Next(ctx context.Context) (doc.Raw, error) {
+	for !g.page.Next() {
+		if g.ended {
+			return nil, nil
+		}
+		page, err := g.snapshot.Read(ctx, g.request, g.uses)
+		if err != nil {
+			return nil, err
+		}
+		g.page, g.bytes = doc.Raw(page.Values).Iter(), len(page.Values)
+		g.request.Cursor, g.ended = page.Cursor, len(page.Cursor) == 0
+	}
+	return g.page.Value(), nil
+}
+
+func (g *partialGroups) Held(bool) int { return g.bytes }
+
+func (g *partialGroups) Close() { *g = partialGroups{ended: true} }
 
 // Cost implements Store.
 func (s Collections) Cost(ctx context.Context, collection string, ask Ask) (cost time.Duration, err error) {
