@@ -203,6 +203,9 @@ const (
 // Migrations.
 const (
 	MigrationUnreceipted Name = "migration-unreceipted" // a job that is submitted again ignores its receipt
+
+	MigrationTrustsFormerJob Name = "migration-trusts-former-job" // restored records wait for the job that ran before the restore
+	FeedKeepsFormerName      Name = "feed-keeps-former-name"      // a feed follows a collection that is undropped under another name
 )
 
 // What a node does with its disk and its peers.

@@ -180,8 +180,10 @@ func (s feedScope) Follow(v *placement.View, from hlc.Timestamp) followedSet {
 	later := api.ChangesAfter(v.Journal.Changes, uint64(from))
 	for i := range later {
 		c := &later[i]
-		if c.Collection.ID != 0 && s.concerns(c) {
-			f.Names[placement.CollectionID(c.Collection.ID)] = c.Collection.Name
+		id := placement.CollectionID(c.Collection.ID)
+		_, followed := f.Names[id] // it may leave the scope by a change that the feed does not report, such as an undrop
+		if id != 0 && (followed && !mutant.On(mutant.FeedKeepsFormerName) || s.concerns(c)) {
+			f.Names[id] = c.Collection.Name
 		}
 		if c.From != "" {
 			f.renames = later
