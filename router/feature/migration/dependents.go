@@ -26,6 +26,8 @@ type fieldChanges struct {
 	copied []string
 	// inputs has the fields that a pipeline computes from another one. The empty name is the whole document.
 	inputs map[string][]string
+	// sources has the fields that a rename, a pipeline or an expansion derives from another one, as inputs does.
+	sources map[string][]string
 	// pipeline says that it may also write and remove any other field. reads are those that it names.
 	pipeline bool
 	reads    []string
@@ -38,6 +40,7 @@ func changesOfUpdate(update doc.Raw) (c fieldChanges) {
 		c.noteCopies(update)
 		c.inputs = map[string][]string{}
 		c.noteInputs("", update)
+		c.sources = c.inputs
 		for stage := update.Iter(); stage.Next(); {
 			for _, name := range []string{"$set", "$addFields", "$project"} {
 				fields, _ := doc.Field(stage.Value(), name)
@@ -66,7 +69,7 @@ func changesOfUpdate(update doc.Raw) (c fieldChanges) {
 			}
 		}
 	}
-	c.written = slices.Concat(c.gained, c.removed)
+	c.written, c.sources = slices.Concat(c.gained, c.removed), c.moves
 	return c
 }
 
@@ -134,9 +137,12 @@ func changesOfExpansion(body doc.Raw) (c fieldChanges) {
 	if x.Keep == api.KeepOld {
 		x.Forward, x.Reverse = x.Reverse, x.Forward
 	}
+	forward := fieldChanges{inputs: map[string][]string{}}
 	for it := x.Forward.Iter(); it.Next(); {
 		c.gained = append(c.gained, string(it.Key()))
+		forward.noteAssigned(string(it.Key()), it.Value())
 	}
+	c.sources = forward.inputs
 	c.moves = map[string][]string{}
 	for it := x.Reverse.Iter(); it.Next() && x.Keep != api.KeepBoth; {
 		c.removed = append(c.removed, string(it.Key()))
@@ -162,11 +168,13 @@ func (c *fieldChanges) dependents(v *placement.View, coll *placement.Collection,
 			}
 		}
 	}
-	// A schema or a view that also names a new field has been prepared for the step.
+	// A schema or a view that also reads the successor of a field has been prepared for its removal.
 	addText := func(what string, definition doc.Raw) {
-		fields := appendFields(nil, definition)
-		if !slices.ContainsFunc(fields, func(field string) bool { return slices.Contains(c.gained, field) }) {
-			add(what, fields...)
+		reads := appendReads(nil, definition)
+		for _, field := range appendFields(nil, definition) {
+			if !slices.ContainsFunc(reads, func(next string) bool { return c.replaces(next, field) }) {
+				add(what, field)
+			}
 		}
 	}
 	for _, u := range coll.Options.Unique {
@@ -238,14 +246,22 @@ func viewsOn(v *placement.View, collection string) (found []reader) {
 
 // succeeds reports whether an index does for the step's new fields what another one does for the removed ones.
 func (c *fieldChanges) succeeds(next, old *api.IndexSpec) bool {
-	among := func(path string, fields []string) bool {
-		return slices.ContainsFunc(fields, func(field string) bool { return within(path, field) })
-	}
-	same := func(a, b api.IndexField) bool {
-		return a.Path == b.Path || among(a.Path, c.gained) && !among(b.Path, c.gained)
-	}
+	same := func(a, b api.IndexField) bool { return a.Path == b.Path || c.replaces(a.Path, b.Path) }
 	differs := !slices.Equal(next.Fields, old.Fields)
 	return differs && next.Kind == old.Kind && (next.Unique || !old.Unique) && next.Expires == old.Expires && slices.EqualFunc(next.Fields, old.Fields, same)
+}
+
+// replaces reports whether the step derives the path next from the path old.
+func (c *fieldChanges) replaces(next, old string) bool {
+	for from, targets := range c.sources {
+		inner, isInner := strings.CutPrefix(old, from+".")
+		for _, to := range targets {
+			if isInner && next == to+"."+inner || (from == "" || within(from, old)) && within(next, to) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // unprotected returns the fields that a policy filters by, or from which a pipeline may compute fields with weaker rules.
@@ -292,7 +308,22 @@ func hasField(body doc.Raw, path string) bool {
 }
 
 // appendFields appends the fields that a filter, a pipeline or a schema policy may name.
-func appendFields(all []string, v doc.Raw) []string {
+func appendFields(all []string, v doc.Raw) []string { return appendNames(all, v, true) }
+
+// appendReads is appendFields without the names that a pipeline gives to its results.
+func appendReads(all []string, v doc.Raw) []string { return appendNames(all, v, false) }
+
+// isComputed reports whether a value refers to a field.
+func isComputed(v doc.Raw) bool {
+	for it := v.Iter(); it.Next(); {
+		if isComputed(it.Value()) {
+			return true
+		}
+	}
+	return fieldOfReference(v) != ""
+}
+
+func appendNames(all []string, v doc.Raw, results bool) []string {
 	if field := fieldOfReference(v); field != "" {
 		return append(all, field)
 	}
@@ -303,10 +334,10 @@ func appendFields(all []string, v doc.Raw) []string {
 			continue
 		case key == "localField" || key == "foreignField" || key == "path" || key == "$unset":
 			all = appendStrings(all, "", it.Value())
-		case key != "" && key[0] != '$':
+		case key != "" && key[0] != '$' && (results || !isComputed(it.Value())):
 			all = append(all, key)
 		}
-		all = appendFields(all, it.Value())
+		all = appendNames(all, it.Value(), results)
 	}
 	return all
 }

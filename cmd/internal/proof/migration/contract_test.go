@@ -94,6 +94,39 @@ func TestUpChecksFirst(t *testing.T) {
 	f.must(nil, f.up(f.files(rename+`- createIndex: {collection: "@.users", fields: [name, -m]}`)))
 }
 
+// A dependent is prepared for a step only if it names the successor of each field that it loses.
+func TestEachFieldNeedsItsOwnSuccessor(t *testing.T) {
+	for name, step := range map[string]string{
+		"rename":   `- update: {collection: "@.users", update: {$rename: {name: title, n: m, a: b}}}`,
+		"pipeline": `- update: {collection: "@.users", update: [$set: {title: $name, m: $n, b: $a}, $unset: [name, n, a]]}`,
+		"expand":   `- expand: {collection: "@.users", forward: {title: $name, m: $n, b: $a}, reverse: {name: $title, n: $m, a: $b}}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, 5)
+			f.must(f.users.Update(f.ctx, "3", client.Set("a", client.D{"x": 1, "y": 2})))
+			f.index(client.Index{Fields: []string{"name"}})
+			f.index(client.Index{Fields: []string{"a.x"}})
+			prepare := func(indexes []string, schema, pipeline string) error {
+				for _, field := range indexes {
+					f.index(client.Index{Fields: []string{field}})
+				}
+				f.must(f.users.SetSchema(f.ctx, client.Schema{JSONSchema: json.RawMessage(schema)}))
+				view := client.View{Name: f.database + ".sums", On: f.users.Name(), Pipeline: json.RawMessage(pipeline)}
+				f.must(nil, f.db.CreateView(f.ctx, view))
+				_, err := f.m.Up(f.ctx, f.files(step), migrate.UpOptions{Finish: true})
+				f.must(nil, f.db.DropView(f.ctx, view.Name))
+				return err
+			}
+			err := prepare([]string{"m", "b.y"}, `{"properties":{"title":{},"n":{}}}`, `[{"$group":{"_id":"$title","m":{"$sum":"$n"}}}]`)
+			for _, text := range []string{"index name_1 uses name", "index a.x_1 uses a.x", "the schema uses n", "sums uses n"} {
+				f.fails(err, api.CodeMigrationConflict, text)
+			}
+			const either = `[{"$group":{"_id":"$title","m":{"$sum":{"$ifNull":["$m","$n"]}}}}]`
+			f.must(nil, prepare([]string{"title", "b.x"}, `{"properties":{"title":{},"n":{},"m":{}}}`, either))
+		})
+	}
+}
+
 func TestFailedExpansionLeavesWritesAsBefore(t *testing.T) {
 	f := newFixture(t, 300)
 	f.must(f.users.Put(f.ctx, "odd", client.D{"name": 7}))
