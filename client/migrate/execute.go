@@ -34,8 +34,13 @@ func (x *execution) transition(ctx context.Context, r *record, i int, during, af
 	a.event = Event{Migration: r.Name, Step: i + 1, What: s.Step.String(), State: during}
 	named := func(err error) error { return fmt.Errorf("%s, step %d (%s): %w", r.Name, i+1, &s.Step, err) }
 	if s.State != during {
-		s.Request, s.Now, s.Error = m.db.NewRequestID(), m.db.Now().Time(), ""
-		s.Job = fmt.Sprintf("migrate-%d-%d-%x", r.Number, i+1, s.Request.Random[:6])
+		m.newRequest(r, i)
+		s.Now, s.Error = m.db.Now().Time(), ""
+		var err error
+		s.Incarnation, err = m.incarnation(ctx)
+		if err != nil {
+			return err
+		}
 		if prepare != nil {
 			if err := prepare(a, ctx); err != nil {
 				return named(err)
@@ -45,6 +50,9 @@ func (x *execution) transition(ctx context.Context, r *record, i int, during, af
 		if err := x.save(ctx, r, x.down); err != nil {
 			return err
 		}
+	}
+	if err := x.adopt(ctx, r, i, a); err != nil {
+		return err
 	}
 	warnings := x.warnings
 	if during == StepApplying {
@@ -81,7 +89,8 @@ func (x *execution) transition(ctx context.Context, r *record, i int, during, af
 	if err != nil {
 		return named(err)
 	}
-	if s.State, s.Error, s.Job = after, "", ""; after == StepPending {
+	s.State, s.Error, s.Job, s.Incarnation = after, "", "", ""
+	if after == StepPending {
 		s.Undo = undo{}
 	} else {
 		s.Undo.Complete, s.Undo.Rollback = true, false

@@ -52,6 +52,8 @@ type stepRecord struct {
 	Job     string           `idb:"job,omitempty"`
 	Now     time.Time        `idb:"now,omitempty"`   // when the state began
 	Error   string           `idb:"error,omitempty"` // of the last attempt
+	// Incarnation is that of the records when Request and Job were chosen; empty: unknown.
+	Incarnation string `idb:"incarnation,omitempty"`
 
 	Undo undo `idb:"undo,omitzero"`
 }

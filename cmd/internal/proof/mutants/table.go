@@ -95,6 +95,8 @@ var (
 	simPlugin       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "plugin"}, seconds: 120}
 	nameProtection  = catcher{ring: "unit", pkg: "placement", run: "^TestNameKeepsItsProtection$", seconds: 10}
 	erasedScan      = catcher{ring: "unit", pkg: "router/feature", run: "^TestErasureEndsOlderTransactions$", seconds: 30}
+	undroppedFeed   = catcher{ring: "unit", pkg: "router/feature", run: "^TestFeedOmitsCollectionUndroppedElsewhere$", seconds: 30}
+	rewoundRecords  = catcher{ring: "unit", pkg: "cmd/internal/proof/migration", run: "^TestRewindIntoAnUpdate$", seconds: 30}
 	simView         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "view"}, seconds: 120}
 	simSession      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "session"}, seconds: 60}
 	simReference    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "reference"}, seconds: 60}
@@ -332,6 +334,7 @@ var table = []row{
 	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobGoesOn, `another order than before`, 3},
 	{mutant.MigrationUnreceipted, "a migration's job that is submitted again ignores its receipt", migrationAgain, `visited 2 times`, 3},
 	{mutant.MigrationRepeatsKept, "an update changes the documents again that its undo has kept", keptDocuments, `documents match`, 1},
+	{mutant.MigrationTrustsFormerJob, "restored records take the result of the job that ran before the restore", rewoundRecords, `progress is lost`, 1},
 	{mutant.DerivesOnlyLast, "a transaction's second update does not see the other shape of its first", bothShapes, `do not agree|documents match`, 1},
 	{mutant.RevertUnordered, "a revert ignores the references and unique values between documents", undoAll, `the revert has skipped`, 1},
 	{mutant.RevertMovesToEnd, "a revert gives a reinserted document a new creation timestamp", undoAll, `after the revert|has skipped`, 1},
@@ -387,6 +390,7 @@ var table = []row{
 	{mutant.FeedWakeLost, "who waits for changes is not told of those that came before", changesWaited, `wakes the wrong one`, 3},
 	{mutant.FeedBufferGap, "a subscriber skips the changes between its position and the shared buffer", feedShared, `gap`, 3},
 	{mutant.FeedTimeCut, "a feed passes over the rest of a commit of which it has given a part", feedMerged, `split`, 3},
+	{mutant.FeedKeepsFormerName, "a feed follows a collection that is undropped under another name", undroppedFeed, `elsewhere`, 1},
 	{mutant.ConsumerSkipsTakeover, "a worker skips the uncommitted changes of the partitions that it has taken over", simConsumer, `gap in consumer group`, 5},
 	{mutant.LiveIgnoresPreImage, "a document stays in a live query whose value it no longer has", simLive, `wrong live result`, 5},
 	{mutant.LiveWindowUnbounded, "a document enters a live query's window ahead of those that were not read", liveRandom, `differs from the query`, 3},
