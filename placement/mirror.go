@@ -78,7 +78,7 @@ func (s *State) mirrorDefinition(want *api.Descriptor, at uint64) *Result {
 		return result
 	}
 	c := s.alter(s.Collections.byID.Get(have.ID))
-	c.Options, c.Policies = want.Collection.Options.Exact(), have.Policies
+	c.Options, c.Policies = withOrder(want.Collection.Options, 0), have.Policies
 	s.addOrderIndex(c)
 	if c.Audit.Own() != want.Collection.Audited {
 		c.Audit, c.IndexesAt = s.auditOf(c, want.Collection.Audited), s.Catalog

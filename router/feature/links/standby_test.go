@@ -3,6 +3,7 @@ package links
 import (
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -77,6 +78,27 @@ func TestExactStandbyIsReadOnly(t *testing.T) {
 		spare.must(restored.Restore(snapshot))
 		if records, _ := restored.View().Collection(api.MigrationRecords); !records.Replica {
 			t.Error("the catalog's snapshot has lost the standby")
+		}
+	})
+}
+
+// A standby stores and reports the options of a collection in the same form as its primary.
+func TestStandbyHasEqualOptions(t *testing.T) {
+	inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
+		main, spare := c[0], c[1]
+		inOrder := api.CollectionOptions{Order: api.OrderByInsertion}
+		main.must(main.alter(api.AlterRequest{Name: "ordered", Action: api.AlterCreate, Options: inOrder}))
+		main.write(`plain/a {"key":1}`, `indexed/a {"key":1}`, `ordered/a {"key":1}`)
+		main.must(main.alter(uniqueIndex("indexed", "key")))
+		main.must(main.alter(uniqueIndex("ordered", "key")))
+		spare.pullFrom(main, everything)
+		spare.catchUp(main)
+		for _, name := range []string{"plain", "indexed", "ordered"} {
+			want, _ := main.view().Collection(name)
+			got, _ := spare.view().Collection(name)
+			if !reflect.DeepEqual(got.Options, want.Options) {
+				t.Errorf("%s has the options %+v, and at the primary %+v", name, got.Options, want.Options)
+			}
 		}
 	})
 }
