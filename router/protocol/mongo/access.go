@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 )
 
@@ -90,13 +91,18 @@ func (c *call) mayDeliver(cur *cursor) error {
 	return nil
 }
 
-// refresh checks what a cursor has read ahead against the present lookups of access policies. A change stream reads
-// it again instead, also after a change of the rules.
+// refresh checks what a cursor has read ahead against erasures, and against the present lookups of access policies. A
+// change stream reads it again instead, also after a change of the rules.
 func (c *call) refresh(ctx context.Context, cur *cursor) error {
+	now := c.s.o.Engine.Opts.Placement.View()
 	if cur.tail != nil && len(cur.tail.docs) == 0 && len(cur.waiting) == 0 {
+		cur.catalog = now
 		return nil
 	}
 	if cur.stream == nil {
+		if err := cur.checkErasures(now); err != nil {
+			return err
+		}
 		return router.AsError(c.s.o.Engine.Reads.CheckLookups(ctx, cur.lookups))
 	}
 	outdated := slices.ContainsFunc(cur.reads, func(on string) bool { return c.scope.Covers(cur.scope, on) != nil })
@@ -110,6 +116,21 @@ func (c *call) refresh(ctx context.Context, cur *cursor) error {
 		cur.lookups.Clear()
 	}
 	cur.scope = c.scope
+	return nil
+}
+
+// checkErasures ends a cursor that may hold documents which were erased after it read them.
+func (c *cursor) checkErasures(now *placement.View) error {
+	for _, name := range c.reads {
+		before, existed := c.catalog.Collection(name)
+		if !existed {
+			continue
+		}
+		after, exists := now.CollectionByID(before.ID)
+		if exists && after.ErasedAt != before.ErasedAt {
+			return refuse(api.MongoQueryKilled, "%s: documents were erased while the cursor was open (run the query again)", name)
+		}
+	}
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/client/doc/bson"
 	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/exec"
@@ -31,6 +32,7 @@ type cursor struct {
 	reads   []string
 	scope   auth.Scope      // the user's permissions when it was opened
 	lookups *exec.LookupLog // of its reads; nil: they have none
+	catalog *placement.View // from before it read what it holds; nil for a change stream
 
 	session string              // in which it was opened, as in records; empty: in none
 	txn     *engine.Interactive // in which it was opened; nil: in none
@@ -357,7 +359,7 @@ func (cs *cursors) close() {
 // will ask for it.
 func (c *call) answer(ctx context.Context, r *reply, ns string, from pipeline.Source, most int, single bool) error {
 	cur := &cursor{ns: ns, user: c.conn.who.User, reads: c.reads, scope: c.scope, session: c.session.key, txn: c.session.txn, lasts: c.flag("noCursorTimeout"), from: from, run: c.run, limit: c.limit}
-	cur.indexHints = c.indexHints
+	cur.indexHints, cur.catalog = c.indexHints, c.s.o.Engine.Opts.Placement.View()
 	if c.usesLookups() {
 		cur.lookups = new(exec.LookupLog)
 	}
