@@ -139,9 +139,6 @@ func TestManyGroups(t *testing.T) {
 
 // A large $group begins and merges about as many partial groups as it reads documents.
 func TestGroupsShareAllocations(t *testing.T) {
-	if race.Enabled {
-		t.Skip("the race detector changes the number of allocations")
-	}
 	by, err := ParseGrouping(parse(t, `{"_id":"$k","n":{"$sum":1},"avg":{"$avg":"$v"}}`), Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -160,7 +157,7 @@ func TestGroupsShareAllocations(t *testing.T) {
 			err = cmp.Or(err, all.Merge(partial))
 		}
 	})
-	if err != nil || allocations > n/5 {
+	if err != nil || allocations > n/5 && !race.Enabled {
 		t.Errorf("%d groups take %.0f allocations: %v", n, allocations, err)
 	}
 }
