@@ -63,8 +63,8 @@ the replicas as idb check does and deletes the cluster.
 With --linked, it links a collection of its own between this cluster and the others,
 and writes to it in all of them. They must converge without losing a write.
 
-With --standby, it writes at this cluster and reads at its exact standby, which must
-show only states that the primary had, in their order. It changes no link or role.
+With --standby-addr, it writes at this cluster and reads at its exact standby, which
+must show only states that the primary had, in order. It changes no link or role.
 The exit code is 5 if the other cluster is not such a standby, or is not streaming.
 
 The exit code is 0 if no anomaly was found, and 1 otherwise.
@@ -91,7 +91,7 @@ Examples:
 			&cli.StringFlag{Name: "faults", Usage: "`KIND,...`: " + strings.Join(chaos.Kinds, ", ") + ", all or none", DefaultText: "all"},
 			&cli.BoolFlag{Name: "maintenance", Usage: "with --local: add index builds, restores, resizing and idb check"},
 			&cli.StringFlag{Name: "linked", Usage: "`ADDR,...`: test links with these clusters; one node of each"},
-			&cli.StringFlag{Name: "standby", Usage: "`ADDR`: test this exact standby of the cluster; one node"},
+			&cli.StringFlag{Name: "standby-addr", Usage: "`ADDR`: test this exact standby of the cluster; one node"},
 			&cli.StringFlag{Name: "report", Usage: "`FILE.html`: write a report with the timeline and anomalies, and FILE.json"},
 			&cli.Uint64Flag{Name: "seed", Usage: "`N`: random seed for the clients", DefaultText: "from the clock"},
 			&cli.BoolFlag{Name: "clean", Usage: "only drop the collections that interrupted runs left behind"},
@@ -175,7 +175,7 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 	if err := f.local(c); err != nil {
 		return f, err
 	}
-	if c.IsSet("standby") {
+	if c.IsSet("standby-addr") {
 		err := f.standby(c)
 		if err != nil {
 			return f, err
@@ -195,16 +195,16 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 	return f, err
 }
 
-// standby checks the flags of a run with --standby.
+// standby checks the flags of a run with --standby-addr.
 func (f *verifyFlags) standby(c *cli.Context) error {
-	if c.String("standby") == "" {
-		return exit.Usagef("idb verify: --standby needs the address of a node")
+	if c.String("standby-addr") == "" {
+		return exit.Usagef("idb verify: --standby-addr needs the address of a node")
 	}
 	if f.Clients < 2 {
-		return exit.Usagef("idb verify: --standby needs at least 2 clients: one writes, and one reads")
+		return exit.Usagef("idb verify: --standby-addr needs at least 2 clients: one writes, and one reads")
 	}
 	f.Workloads = []string{workload.StandbyName}
-	return rejectFlags(c, "--standby cannot be combined with --%s", "local", "linked", "workload", "protocol")
+	return rejectFlags(c, "--standby-addr cannot be combined with --%s", "local", "linked", "workload", "protocol")
 }
 
 func (a *app) verify(c *cli.Context) error {
@@ -243,16 +243,16 @@ func (a *app) verify(c *cli.Context) error {
 			f.Links.Clusters = append(f.Links.Clusters, workload.LinkedCluster{Name: addr, DB: other})
 		}
 	}
-	if c.IsSet("standby") {
-		addr := c.String("standby")
+	if c.IsSet("standby-addr") {
+		addr := c.String("standby-addr")
 		other, err := a.connectLinked(c.Context, addr, f.Patience)
 		if err != nil {
-			return fmt.Errorf("verify: --standby %s: %w", addr, err)
+			return fmt.Errorf("verify: --standby-addr %s: %w", addr, err)
 		}
 		defer other.Close()
 		f.Standby, err = workload.FindStandby(c.Context, db, other)
 		if err != nil {
-			return fmt.Errorf("verify: --standby %s: %w", addr, err)
+			return fmt.Errorf("verify: --standby-addr %s: %w", addr, err)
 		}
 	}
 	left, err := verify.Leftovers(c.Context, db)

@@ -13,19 +13,19 @@ import (
 func TestVerifyStandbyFlags(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ flags, want string }{
-		{"--local", "--standby cannot be combined with --local"},
-		{"--linked 127.0.0.1:0", "--standby cannot be combined with --linked"},
-		{"--workload set", "--standby cannot be combined with --workload"},
-		{"--protocol mongo --mongo mongodb://127.0.0.1:0/", "--standby cannot be combined with --protocol"},
-		{"--standby=", "--standby needs the address"},
+		{"--local", "--standby-addr cannot be combined with --local"},
+		{"--linked 127.0.0.1:0", "--standby-addr cannot be combined with --linked"},
+		{"--workload set", "--standby-addr cannot be combined with --workload"},
+		{"--protocol mongo --mongo mongodb://127.0.0.1:0/", "--standby-addr cannot be combined with --protocol"},
+		{"--standby-addr=", "--standby-addr needs the address"},
 		{"--mongo mongodb://127.0.0.1:0/", "--mongo requires --protocol mongo"},
 		{"--nodes 3", "--nodes requires --local"},
 		{"--faults kill", "--faults requires --local"},
 		{"--maintenance", "--maintenance requires --local"},
 		{"--yes", "--yes requires --clean"},
-		{"--clients 1", "--standby needs at least 2 clients"},
+		{"--clients 1", "--standby-addr needs at least 2 clients"},
 	} {
-		args := append([]string{"verify", "--standby", "127.0.0.1:0"}, strings.Fields(c.flags)...)
+		args := append([]string{"verify", "--standby-addr", "127.0.0.1:0"}, strings.Fields(c.flags)...)
 		code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=127.0.0.1:0"}, args...)
 		if code != exit.Usage || !strings.Contains(errOut, c.want) {
 			t.Errorf("%s: exit code %d, want %q: %s", c.flags, code, c.want, errOut)
@@ -61,7 +61,7 @@ func TestVerifyStandby(t *testing.T) {
 	}
 	checkRejected := func(addr, other, want string) {
 		t.Helper()
-		said := run(exit.Conflict, addr, "verify", "--standby", other, "--duration", "1s")
+		said := run(exit.Conflict, addr, "verify", "--standby-addr", other, "--duration", "1s")
 		if !strings.Contains(said, want) {
 			t.Errorf("want %q: %s", want, said)
 		}
@@ -76,7 +76,7 @@ func TestVerifyStandby(t *testing.T) {
 	checkRejected(primary, primary, "is not a standby of")
 	checkRejected(standby, primary, "is not a standby of")
 
-	said := run(exit.OK, primary, "verify", "--standby", standby, "--seed", "1", "--duration", "2s", "--clients", "4")
+	said := run(exit.OK, primary, "verify", "--standby-addr", standby, "--seed", "1", "--duration", "2s", "--clients", "4")
 	t.Log(said)
 	for _, count := range []string{"snapshots", "acknowledged", "writes rejected by the standby"} {
 		if !regexp.MustCompile(`[1-9]\d* ` + count).MatchString(said) {
@@ -85,7 +85,7 @@ func TestVerifyStandby(t *testing.T) {
 	}
 	checkClean("after a run")
 
-	r := start(t, "verify", "--addr", primary, "--standby", standby, "--duration", "1h", "--clients", "2",
+	r := start(t, "verify", "--addr", primary, "--standby-addr", standby, "--duration", "1h", "--clients", "2",
 		"--timeout", "60s")
 	for late := time.Now().Add(time.Minute); !hasScratch(standby); {
 		if time.Now().After(late) {
@@ -100,7 +100,7 @@ func TestVerifyStandby(t *testing.T) {
 
 	// A killed run leaves its collections.
 	run(exit.OK, primary, "put", verify.ScratchPrefix+"t0-1-standby-a", "d0", "{}")
-	run(exit.OK, primary, "verify", "--standby", standby, "--clean", "--yes")
+	run(exit.OK, primary, "verify", "--standby-addr", standby, "--clean", "--yes")
 	checkClean("after --clean")
 	status := run(exit.OK, standby, "link", "status", "-o", "json")
 	if !regexp.MustCompile(`"resyncs": ?0`).MatchString(status) {
