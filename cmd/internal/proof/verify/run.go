@@ -117,9 +117,9 @@ type Progress struct {
 // lateCreation is how long a creation that nobody waits for may take.
 const lateCreation = 300 * time.Millisecond
 
-// standbyPatience is the additional time for a standby to follow a creation or removal. An idle link may take five
+// standbyTimeout is the additional time for a standby to follow a creation or removal. An idle link may take five
 // seconds to report its position.
-const standbyPatience = 30 * time.Second
+const standbyTimeout = 30 * time.Second
 
 // connections of a run: several, so that clients meet different nodes.
 const connections = 3
@@ -205,7 +205,7 @@ func (e *LeftError) Unwrap() error { return e.Err }
 // catalogPatience is how long the creation or removal of all workloads' collections may take.
 func (r *run) catalogPatience() time.Duration {
 	if r.o.Standby != nil {
-		return r.o.Patience + standbyPatience
+		return r.o.Patience + standbyTimeout
 	}
 	return r.o.Patience * time.Duration(1+len(r.o.Workloads)/5)
 }
