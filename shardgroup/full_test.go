@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // smallDisk is a group of one node, whose disk gets full with a call of fill.
@@ -96,5 +97,24 @@ func TestFullDiskEndsMoves(t *testing.T) {
 	}
 	if _, err := read(t, l.machine, "a", fsm.At{}); err != nil {
 		t.Errorf("the move was given up, and the partition is not served: %v", err)
+	}
+}
+
+func TestDiskFullSince(t *testing.T) {
+	c, fill := smallDisk(t)
+	host := c.node("n1").host
+	if since := host.DiskFullSince(); since != hlc.Max {
+		t.Errorf("a disk with free space is full since %v", since)
+	}
+	before := host.cfg.Clock.Now()
+	fill()
+	after := host.cfg.Clock.Now()
+	checked := host.fullWhy.Load()
+	for range 2 {
+		c.wait("another check of the disk", func() bool { return host.fullWhy.Load() != checked })
+		checked = host.fullWhy.Load()
+	}
+	if since := host.DiskFullSince(); since < before || since > after {
+		t.Errorf("the disk is full since %v, and was filled between %v and %v", since, before, after)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/shardgroup/seglog"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // Host runs the replicas of one node over one log and one state engine.
@@ -42,6 +43,7 @@ type Host struct {
 	bg     sync.WaitGroup
 
 	full     atomic.Bool            // free space is below the reserve
+	fullAt   atomic.Uint64          // the timestamp at which it last became full
 	fullWhy  atomic.Pointer[string] // nil: it never was
 	refilled atomic.Int64           // of clock; when the spare space was tried and not had; 0: it was had
 	critical atomic.Bool            // and below what entries of others may use
@@ -381,6 +383,14 @@ func (h *Host) StateEngine() *mvcc.Engine { return h.state }
 
 // DiskFull says that free space is below the reserve and writes are refused.
 func (h *Host) DiskFull() bool { return h.full.Load() }
+
+// DiskFullSince returns the timestamp at which the disk became full, or hlc.Max if it is not full.
+func (h *Host) DiskFullSince() hlc.Timestamp {
+	if !h.full.Load() {
+		return hlc.Max
+	}
+	return hlc.Timestamp(h.fullAt.Load())
+}
 
 // FullReason says why writes are refused for want of space; "" if they are not.
 func (h *Host) FullReason() string {

@@ -208,6 +208,9 @@ func (h *Host) measureSpace() {
 	if full {
 		h.fullWhy.Store(&why)
 	}
+	if full && !h.full.Load() {
+		h.fullAt.Store(uint64(h.cfg.Clock.Now()))
+	}
 	critical := below(h.critical.Load(), h.cfg.DiskReserve/4)
 	if h.full.Swap(full) != full {
 		if full {

@@ -139,13 +139,11 @@ const reclaimEvery = 5 * time.Second
 
 // ReclaimCollections calls DropAbandoned and PurgeExpired until ctx ends. Every node does, so the pauses are
 // random. While this node's disk is full, a drop is meant to free space, and its collection is purged at once.
-func (r *Engine) ReclaimCollections(ctx context.Context, diskFull func() bool) {
-	lastFree := r.Opts.Clock.Now()
+// diskFullSince returns hlc.Max while the disk is not full.
+func (r *Engine) ReclaimCollections(ctx context.Context, diskFullSince func() hlc.Timestamp) {
+	started := r.Opts.Clock.Now() // a starting node checks its disk before its clock has seen the stored timestamps
 	for router.Pause(ctx, reclaimEvery+rand.N(reclaimEvery)) {
-		droppedAfter := lastFree
-		if !diskFull() {
-			droppedAfter, lastFree = hlc.Max, r.Opts.Clock.Now()
-		}
+		droppedAfter := max(started, diskFullSince())
 		now, ok := r.Tasks.TimeOfDay()
 		if !ok {
 			now = time.UnixMilli(0) // no retention has ended by then

@@ -1,11 +1,15 @@
 package engine
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -315,6 +319,33 @@ func testUndrop(t *testing.T) {
 			t.Errorf("%s after the purge: %+v, %v", g.ID, reply, err)
 		}
 	}
+}
+
+func TestFullDiskPurgesOnlyLaterDrops(t *testing.T) {
+	InVirtualTime(t, func(t *testing.T) {
+		c := twoMarked(t)
+		e := Component[*Engine](c.Nodes["n1"].Router)
+		e.Tasks.TimeOfDay = func() (time.Time, bool) { return time.Now(), true }
+		var fullSince atomic.Uint64
+		fullSince.Store(uint64(hlc.Max))
+		ctx, cancel := context.WithTimeout(t.Context(), 5*reclaimEvery)
+		defer cancel()
+		var reclaiming sync.WaitGroup
+		reclaiming.Go(func() {
+			e.ReclaimCollections(ctx, func() hlc.Timestamp { return hlc.Timestamp(fullSince.Load()) })
+		})
+		synctest.Wait()
+
+		mustAlterNames(t, c, api.AlterRequest{Name: "a", Action: api.AlterDrop})
+		fullSince.Store(uint64(e.Opts.Clock.Now()))
+		mustAlterNames(t, c, api.AlterRequest{Name: "b", Action: api.AlterDrop})
+		reclaiming.Wait()
+
+		mustAlterNames(t, c, api.AlterRequest{Name: "a", Action: api.AlterUndrop})
+		if err := alterNames(c, api.AlterRequest{Name: "b", Action: api.AlterUndrop}); CodeOf(err) != api.CodeCollectionNotFound {
+			t.Errorf("an undrop of what was dropped on a full disk: %v", err)
+		}
+	})
 }
 
 func TestRenameRejections(t *testing.T) {

@@ -378,7 +378,7 @@ func (n *Node) serve() {
 	supervise("the history of queries", n.queries.run)
 	supervise("the expiry of session records", n.engine.ExpireRecords)
 	supervise("the maintenance of plugins", n.plugins.Run)
-	supervise("the purge of dropped collections", func(ctx context.Context) { n.engine.ReclaimCollections(ctx, n.host.DiskFull) })
+	supervise("the purge of dropped collections", func(ctx context.Context) { n.engine.ReclaimCollections(ctx, n.host.DiskFullSince) })
 	if n.cfg.Traces.To != "" {
 		supervise("the export of traces", n.sendTraces)
 	}

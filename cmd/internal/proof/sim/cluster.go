@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -85,6 +86,7 @@ type Cluster struct {
 	copies *vault
 	log    hclog.Logger
 	begun  time.Time
+	filled atomic.Bool // a disk has been filled
 
 	mu      sync.Mutex
 	closed  bool           // guarded by mu

@@ -211,7 +211,8 @@ func slowDisk(_ *stage, e *Event, who, _ []*Node) error {
 	return err
 }
 
-func fillDisk(_ *stage, e *Event, who, _ []*Node) error {
+func fillDisk(s *stage, e *Event, who, _ []*Node) error {
+	s.c.filled.Store(true)
 	free, err := e.bytes("free", 0)
 	for _, n := range who {
 		n.Drive.Fill(free)

@@ -114,7 +114,7 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 		defer func() { _ = driver.Disconnect(context.WithoutCancel(ctx)) }()
 	}
 	ws, err := workload.New(workload.Options{
-		EraseIDs: true, SharedClock: !p.has("jump clock", "drift clock"),
+		EraseIDs: true, SharedClock: !p.has("jump clock", "drift clock"), DiskFilled: c.filled.Load,
 		Mongo: driver, Login: login, Backups: newVault(rand.New(rand.NewPCG(seed, 8))).open(nil),
 		Start: time.Now(), Documents: 4, PerDocument: 100, Timeout: 10 * time.Second, Tolerate: p.tolerated(),
 		// No plan lasts as long. Would it be for ever, no clock could end it early.

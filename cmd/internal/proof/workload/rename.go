@@ -23,7 +23,8 @@ type renames struct {
 	pending  *api.AlterRequest   // guarded by changing; repeated until it has a result
 	dropped  string              // guarded by changing; the last name of the collection that has none
 	since    client.Timestamp    // guarded by changing; before the change that dropped it
-	purged   bool                // guarded by changing; its retention has ended
+	diskFull bool                // guarded by changing; a disk was filled before that change ended
+	purged   bool                // guarded by changing; it is no longer retained
 	state    sync.Mutex          // guards the rest
 	bindings [][2]string         // what a and b stood for after each change that was begun; "": nothing
 	oldest   int                 // the first of the bindings that may still be current
@@ -126,13 +127,24 @@ func (w *renames) change(ctx context.Context, db *client.DB, choice int) error {
 	_, err := db.Alter(ctx, *w.pending)
 	w.state.Lock()
 	defer w.state.Unlock()
-	switch age := db.Now().Time().Sub(w.since.Time()); {
+	switch {
 	case err == nil:
 		w.pending, w.oldest = nil, len(w.bindings)-1
-	case errors.Is(err, client.ErrCollectionNotFound) && w.pending.Action == api.AlterUndrop && age > time.Duration(min(w.o.retention(), 24*3600))*time.Second:
-		w.purged, w.pending, w.bindings, err = true, nil, w.bindings[:len(w.bindings)-1], nil // as after a jump of the clocks
+		w.diskFull = w.o.DiskFilled()
+	case errors.Is(err, client.ErrCollectionNotFound) && w.pending.Action == api.AlterUndrop && w.mayBePurged(db):
+		w.purged, w.pending, w.bindings, err = true, nil, w.bindings[:len(w.bindings)-1], nil
 	}
 	return err
+}
+
+// mayBePurged reports whether the dropped collection need not be retained: it was dropped while a disk was full, or
+// its retention has ended, as after a jump of the clocks. A node compares the drop with its own clock.
+func (w *renames) mayBePurged(db *client.DB) bool {
+	if w.diskFull || !w.o.SharedClock && w.o.DiskFilled() {
+		return true
+	}
+	age := db.Now().Time().Sub(w.since.Time())
+	return age > time.Duration(min(w.o.retention(), 24*3600))*time.Second
 }
 
 // begin returns the oldest binding that an operation may see.

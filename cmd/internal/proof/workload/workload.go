@@ -83,6 +83,8 @@ type Options struct {
 	EraseIDs bool
 	// SharedClock says that the nodes and the clients read one wall clock, which does not jump.
 	SharedClock bool
+	// DiskFilled reports whether a node's disk has been full so far. Such a node purges new drops. Nil means never.
+	DiskFilled func() bool
 	// Backups is an empty destination for the workload moment. Nil: a temporary directory.
 	Backups backup.Store
 	// Mongo is for the workloads of MongoNames.
@@ -104,6 +106,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.PerDocument == 0 {
 		o.PerDocument = 400
+	}
+	if o.DiskFilled == nil {
+		o.DiskFilled = func() bool { return false }
 	}
 	if o.Start.IsZero() {
 		o.Start = time.Now()
