@@ -36,15 +36,15 @@ func (x *execution) transition(ctx context.Context, r *record, i int, during, af
 	if s.State != during {
 		m.newRequest(r, i)
 		s.Now, s.Error = m.db.Now().Time(), ""
-		var err error
-		s.Incarnation, err = m.incarnation(ctx)
-		if err != nil {
-			return err
-		}
 		if prepare != nil {
 			if err := prepare(a, ctx); err != nil {
 				return named(err)
 			}
+		}
+		var err error
+		s.Incarnation, err = m.ensureIncarnation(ctx)
+		if err != nil {
+			return err
 		}
 		s.State = during
 		if err := x.save(ctx, r, x.down); err != nil {

@@ -22,6 +22,25 @@ func (m *Migrator) incarnation(ctx context.Context) (string, error) {
 	return fmt.Sprintf("%d-%x", info.ID, info.CreatedAt), nil
 }
 
+// ensureIncarnation creates the collection of the records if it does not exist, so that the first record names it too.
+func (m *Migrator) ensureIncarnation(ctx context.Context) (string, error) {
+	now, err := m.incarnation(ctx)
+	if err != nil || now != "" {
+		return now, err
+	}
+	if _, err := m.checkPromotion(ctx); err != nil {
+		return "", err
+	}
+	_, err = m.db.Alter(ctx, api.AlterRequest{Name: m.records(), Action: api.AlterCreateImplicitly})
+	if errors.Is(err, client.ErrCollectionNotFound) { // the cluster does not create collections implicitly
+		_, err = m.db.CreateCollection(ctx, m.records(), client.CollectionOptions{})
+	}
+	if err != nil {
+		return "", err
+	}
+	return m.incarnation(ctx)
+}
+
 // newRequest gives a step a request ID and a job ID that no cluster knows.
 func (m *Migrator) newRequest(r *record, i int) {
 	s := &r.Steps[i]

@@ -62,6 +62,22 @@ func TestRewindToBeforeTheJobOfAnUpdate(t *testing.T) {
 	f.unchanged(before)
 }
 
+// The first step of a database begins before the collection of the records exists.
+func TestRewindToTheFirstRecord(t *testing.T) {
+	f := newFixture(t, 600)
+	files := f.files(increment)
+	f.must(nil, f.up(files))
+	first := f.now()
+	for d, err := range f.db.Collection(f.m.Records).Scan(f.ctx) {
+		f.must(nil, err)
+		first = min(first, d.CreatedAt)
+	}
+	f.rewind(first)
+	f.count(f.users, `{"n":0}`, 600)
+	f.must(nil, f.up(files))
+	f.count(f.users, `{"n":1}`, 600)
+}
+
 func TestRewindIntoAnExpansion(t *testing.T) {
 	f := newFixture(t, 600)
 	files := f.files(split)
