@@ -194,6 +194,8 @@ dashboard-test: build $(WEB_MODULES) ## the dashboard in Chromium on a real clus
 
 .PHONY: manual
 manual: ## run the samples of the README and the manual (RUN selects pages, as in docs_query)
+	@$(MAKE) --silent -C client/typescript dist/index.js
+	@$(MAKE) --silent -C client/python setup
 	$(GOTEST) -v -parallel 3 -timeout 30m ./cmd/idb -run '^TestManual$$/($(RUN))'
 
 .PHONY: site

@@ -408,20 +408,27 @@ func TestGuide(t *testing.T) {
 	}
 	code := strings.Join(lines(string(b)), "\n") + "\n"
 	blocks := regexp.MustCompile("(?s)\n```go\n(.*?)\n```\n")
-	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/live-queries.md": 2, "docs/cdc.md": 1, "docs/event-streams.md": 2, "docs/schemas.md": 1, "docs/migrations.md": 1, "docs/vector-search.md": 1, "docs/text-search.md": 1, "docs/transactions.md": 1, "docs/field-encryption.md": 1} {
-		b, err := os.ReadFile(filepath.Join("..", filepath.FromSlash(file)))
+	tabs := regexp.MustCompile(`(?s)<!-- tabs -->.*?<!-- end of tabs -->`) // make manual runs these
+	pages, _ := filepath.Glob("../docs/*.md")
+	examples := 0
+	for _, file := range pages {
+		if filepath.Base(file) == "writing-plugins.md" { // its examples do not use the client
+			continue
+		}
+		b, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		found := blocks.FindAllStringSubmatch(string(b), -1)
-		if len(found) < least {
-			t.Errorf("%s has %d examples, want %d", file, len(found), least)
-		}
+		found := blocks.FindAllStringSubmatch(tabs.ReplaceAllString(string(b), ""), -1)
+		examples += len(found)
 		for _, m := range found {
 			if !strings.Contains(code, "\n"+strings.Join(lines(m[1]), "\n")+"\n") {
 				t.Errorf("%s: this example is not in client/guide_test.go, so nothing compiles it:\n%s", file, m[1])
 			}
 		}
+	}
+	if examples < 17 {
+		t.Errorf("found only %d examples", examples)
 	}
 }
 

@@ -35,23 +35,21 @@ func TestManual(t *testing.T) {
 	selected := false
 	for _, path := range append(pages, filepath.Join(root, "README.md")) {
 		name := strings.ReplaceAll(strings.TrimPrefix(path, root+"/"), "/", "_")
-		steps := parsePage(t, path)
-		if len(steps) == 0 {
-			continue
+		for name, steps := range readings(name, parsePage(t, path)) {
+			t.Run(name, func(t *testing.T) {
+				selected = true
+				if isolate {
+					t.Parallel()
+					runIsolated(t, name)
+					return
+				}
+				prepareNetwork(t)
+				term := openTerminal(t, root)
+				for _, s := range steps {
+					term.run(t, s)
+				}
+			})
 		}
-		t.Run(name, func(t *testing.T) {
-			selected = true
-			if isolate {
-				t.Parallel()
-				runIsolated(t, name)
-				return
-			}
-			prepareNetwork(t)
-			term := openTerminal(t, root)
-			for _, s := range steps {
-				term.run(t, s)
-			}
-		})
 	}
 	if !selected {
 		t.Error("no page with samples matches -run")
@@ -202,7 +200,7 @@ func (term *terminal) run(t *testing.T, s step) {
 		}
 		term.replace = append(term.replace, shown[1], actual[1])
 		return
-	case "idb.yaml", "example.py", "example.mjs":
+	case "idb.yaml", "example.py", "example.mjs", "tab.mts", "tab.py", "tab.go":
 		if err := os.WriteFile(filepath.Join(term.dir, s.kind), []byte(command), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -23,7 +23,8 @@ type step struct {
 	shown    []string
 	requires []string
 	exitCode int
-	sample   bool // a help example: the objects that it names may be missing, or exist already
+	tab      string // the language, if the step is one tab of a sample
+	sample   bool   // a help example: the objects that it names may be missing, or exist already
 }
 
 var (
@@ -41,8 +42,9 @@ func parsePage(t *testing.T, path string) (steps []step) {
 		t.Fatal(err)
 	}
 	text, help, _ := strings.Cut(string(b), "<!-- commands -->")
+	checkTabs(t, path, text)
 	var next step // what comments say about the next block
-	skip := false
+	skip, inTabs := false, false
 	for _, at := range pageElement.FindAllStringSubmatchIndex(text, -1) {
 		group := func(i int) string { return text[max(at[2*i], 0):max(at[2*i+1], 0)] }
 		next.position = fmt.Sprintf("%s:%d", filepath.Base(path), 1+strings.Count(text[:at[0]], "\n"))
@@ -50,7 +52,14 @@ func parsePage(t *testing.T, path string) (steps []step) {
 		keyword, argument, _ := strings.Cut(group(1), ": ")
 		language := group(3)
 		body := strings.ReplaceAll("\n"+group(4), "\n"+group(2), "\n")[1:]
+		if inTabs && language != "" {
+			next.tab = cmp.Or(sdkTabs[language].name, cliTab)
+		}
 		switch {
+		case keyword == "tabs" || keyword == "end of tabs":
+			inTabs = keyword == "tabs"
+		case next.tab != "" && next.tab != cliTab:
+			steps = append(steps, sdkTabs[language].step(body, next))
 		case keyword == "not run" && argument != "":
 			skip = true
 			continue

@@ -51,6 +51,15 @@ installed() {
 
 run_file() {
     case $1 in
+    tab.mts)
+        local sdk=$ROOT/client/typescript
+        mkdir -p tab/node_modules && mv "$1" tab && ln -sfn "$sdk" tab/node_modules/impossibledb &&
+            "$sdk/node_modules/.bin/tsc" --strict --skipLibCheck --module nodenext --target es2022 \
+                --typeRoots "$sdk/node_modules/@types" --types node "tab/$1" &&
+            NO_COLOR=1 node tab/tab.mjs
+        ;;
+    tab.py) PYTHONPATH=$ROOT/client/python/src "$ROOT/client/python/.venv/bin/python" "$1" ;;
+    tab.go) go build -C "$ROOT" -trimpath -ldflags '-s -w' -o "$WORK/bin/tab" "$WORK/$1" && tab ;;
     *.py) "$DRIVERS/python/bin/python" "$1" ;;
     *.mjs) node "$1" ;;
     esac

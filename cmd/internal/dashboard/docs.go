@@ -27,7 +27,8 @@ var (
 type docsView struct {
 	Static bool // the page is a file of WriteSite, and no node serves it
 	Nav    []navGroup
-	Page   *page // nil: search results
+	Page   *page             // nil: search results
+	Moved  map[string]string // the former anchors of the requested page, each with its replacement
 	Query  string
 	Hits   []hit
 }
@@ -68,12 +69,13 @@ func (d *Dashboard) documentation(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write(docsScript)
 		return
 	}
-	if to, ok := removedPages[name]; ok {
-		http.Redirect(w, r, pageURL(to, false), http.StatusMovedPermanently)
+	if to := successor(name); to != "" { // the browser keeps the anchor, which is one of the removed page
+		http.Redirect(w, r, pageURL(to, false)+"?from="+name, http.StatusMovedPermanently)
 		return
 	}
 	m := servedManual()
 	view := docsView{Nav: m.nav, Query: strings.TrimSpace(r.URL.Query().Get("q"))}
+	view.Moved = moved[cmp.Or(r.URL.Query().Get("from"), name, indexPage)]
 	if name == "" && view.Query != "" {
 		view.Hits = m.index.search(view.Query)
 	} else if view.Page = m.pages[cmp.Or(name, indexPage)]; view.Page == nil {
@@ -100,12 +102,12 @@ func WriteSite(dir string) error {
 	files := map[string][]byte{"docs.js": docsScript, "search-index.js": index}
 	pages := map[string]*page{"search": nil}
 	maps.Copy(pages, m.pages)
-	for name, to := range removedPages {
-		pages[name] = m.pages[to]
+	for name := range moved {
+		pages[name] = m.pages[cmp.Or(successor(name), name)]
 	}
 	for name, p := range pages {
 		var b bytes.Buffer
-		if err := docsPage.Execute(&b, docsView{Static: true, Nav: m.nav, Page: p}); err != nil {
+		if err := docsPage.Execute(&b, docsView{Static: true, Nav: m.nav, Page: p, Moved: moved[name]}); err != nil {
 			return err
 		}
 		files[pageURL(name, true)] = b.Bytes()

@@ -1,4 +1,4 @@
-// Follows links to moved sections, and searches the static site. A node searches in search.go;
+// Follows links to moved sections, shows samples as tabs, and searches the static site. A node searches in search.go;
 // TestStaticSearch checks that both rank alike.
 
 function terms(text) {
@@ -64,10 +64,79 @@ function showResults(index) {
   )
 }
 
+/** @type {Record<string, string>} */
+const languages = { ts: 'TypeScript', py: 'Python', go: 'Go', sh: 'CLI', console: 'CLI' }
+const languageKey = 'idb.language'
+
+/**
+ * Shows one language in all samples, and the first one in those that lack it.
+ * @param {string | null} language
+ */
+function showLanguage(language) {
+  for (const list of document.querySelectorAll('[role=tablist]')) {
+    const tabs = [...list.children]
+    const shown = tabs.find((tab) => tab.textContent === language) ?? tabs[0]
+    for (const tab of tabs) {
+      tab.setAttribute('aria-selected', String(tab === shown))
+      tab.tabIndex = tab === shown ? 0 : -1
+      document.getElementById(tab.getAttribute('aria-controls')).hidden = tab !== shown
+    }
+  }
+}
+
+/**
+ * Selects a tab. It stays in its place in the window, although the samples above it change their height.
+ * @param {HTMLElement} tab
+ */
+function selectTab(tab) {
+  const top = tab.getBoundingClientRect().top
+  showLanguage(tab.textContent)
+  scrollBy(0, tab.getBoundingClientRect().top - top)
+  tab.focus()
+  try {
+    localStorage.setItem(languageKey, tab.textContent)
+  } catch {
+    // The browser denies storage, so the choice lasts for this page.
+  }
+}
+
+/** @returns {string | null} */
+function storedLanguage() {
+  try {
+    return localStorage.getItem(languageKey)
+  } catch {
+    return null
+  }
+}
+
+/**
+ * @param {Element} sample has one code block for each language
+ * @param {number} number
+ */
+function addTabs(sample, number) {
+  const tabs = [...sample.querySelectorAll('pre')].map((panel, i) => {
+    const language = languages[panel.firstElementChild.className.replace('language-', '')]
+    Object.assign(panel, { id: `sample-${number}-${i}`, role: 'tabpanel', ariaLabel: language })
+    const tab = element('button', { type: 'button', role: 'tab' }, language)
+    tab.setAttribute('aria-controls', panel.id)
+    tab.onclick = () => selectTab(tab)
+    tab.onkeydown = (event) => {
+      const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key]
+      if (step) selectTab(tabs.at((i + step) % tabs.length))
+    }
+    return tab
+  })
+  const list = element('div', { ariaLabel: 'Language' }, ...tabs)
+  list.setAttribute('role', 'tablist')
+  sample.prepend(list)
+}
+
 if (typeof document !== 'undefined') {
-  const moved = [...document.querySelectorAll('a[data-moved]')].find((a) => '#' + a.dataset.moved === location.hash)
+  const moved = [...document.querySelectorAll('a[data-moved]')].find((a) => a.dataset.moved === location.hash.slice(1))
   if (moved) location.replace(moved.href)
   if (typeof searchIndex !== 'undefined') showResults(searchIndex)
+  document.querySelectorAll('.tabs').forEach(addTabs)
+  showLanguage(storedLanguage())
 
   // The navigation is taller than the window: keep the current page in view.
   const nav = document.querySelector('nav')

@@ -55,6 +55,15 @@ func getDocs(path string) *httptest.ResponseRecorder {
 	return w
 }
 
+// followDocs requests a page, and follows its redirect.
+func followDocs(name string) *httptest.ResponseRecorder {
+	w := getDocs("/docs/" + name)
+	if w.Code == http.StatusMovedPermanently {
+		return getDocs(w.Header().Get("Location"))
+	}
+	return w
+}
+
 func TestSearch(t *testing.T) {
 	firstHit := regexp.MustCompile(`class="hit"><h2><a href="/docs/([^"]*)"`)
 	for query, want := range searches {
@@ -148,21 +157,44 @@ func TestSite(t *testing.T) {
 func TestReleasedURLs(t *testing.T) {
 	for name := range strings.FieldsSeq(`README aggregation benchmarks cli client configuration cuts documents errors feeds glossary
 		indexes mongodb operations operations.md overview protocol query transactions troubleshooting update-operators verify`) {
-		w := getDocs("/docs/" + name)
-		if w.Code == http.StatusMovedPermanently {
-			w = getDocs(w.Header().Get("Location"))
-		}
-		if w.Code != http.StatusOK {
+		if w := followDocs(name); w.Code != http.StatusOK {
 			t.Errorf("/docs/%s: status %d", name, w.Code)
 		}
 	}
-	if body := getDocs("/docs/").Body.String(); !strings.Contains(body, `data-moved="copies" href="/docs/backup"`) {
+	if body := followDocs("operations").Body.String(); !strings.Contains(body, `data-moved="copies" href="/docs/backup"`) {
 		t.Error("the start page does not forward /docs/operations#copies")
 	}
 	if w := getDocs("/docs/nowhere"); w.Code != http.StatusNotFound {
 		t.Errorf("an unknown page: status %d", w.Code)
 	}
 }
+
+// TestReleasedSections checks that every section of the releases from 0.3.0 on exists, or names its replacement.
+func TestReleasedSections(t *testing.T) {
+	lists, _ := filepath.Glob(repository + "/testdata/formats/manual-v*.txt")
+	if len(lists) == 0 {
+		t.Fatal("no release has a list of its sections")
+	}
+	for _, list := range lists {
+		for line := range strings.Lines(readText(t, list)) {
+			names := strings.Fields(line)
+			w := followDocs(names[0])
+			if w.Code != http.StatusOK {
+				t.Errorf("/docs/%s: status %d", names[0], w.Code)
+			}
+			body := w.Body.String()
+			for _, anchor := range names[1:] {
+				exists := successor(names[0]) == "" && strings.Contains(body, ` id="`+anchor+`"`)
+				if forwarded := strings.Contains(body, ` data-moved="`+anchor+`"`); exists == forwarded {
+					t.Errorf("%s#%s: exists is %t, and in moved.txt is %t", names[0], anchor, exists, forwarded)
+				}
+			}
+		}
+	}
+}
+
+// hiddenTabs matches a sample up to its last language. A reader sees only one of them.
+var hiddenTabs = regexp.MustCompile("(?s)<!-- tabs -->\n.*?```(sh|console)\n")
 
 // TestPages checks that every page is in the navigation, is short, and renders its tables.
 func TestPages(t *testing.T) {
@@ -179,7 +211,7 @@ func TestPages(t *testing.T) {
 		if listed[name] != 1 {
 			t.Errorf("docs/README.md lists %s.md %d times", name, listed[name])
 		}
-		if n := strings.Count(string(source), "\n"); n > 300 && !generated[name] {
+		if n := strings.Count(hiddenTabs.ReplaceAllString(string(source), ""), "\n"); n > 300 && !generated[name] {
 			t.Errorf("%s.md has %d lines; split it", name, n)
 		}
 	}
@@ -256,7 +288,7 @@ func TestLinks(t *testing.T) {
 				}
 			}
 		}
-		if _, moved := movedSections[strings.TrimSuffix(filepath.Base(path), ".md")][anchor]; !ids[path][anchor] && (!moved || filepath.Ext(from) == ".md") {
+		if !ids[path][anchor] {
 			t.Errorf("%s refers to %s#%s, which does not exist", from, path, anchor)
 		}
 	}
