@@ -6,7 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// Types of automatic indexing, which docs/automatic-indexing.md describes.
+// Types of automatic indexing, which docs/slow-queries.md describes.
 type (
 	// Indexing is the mode and the budget of a collection.
 	Indexing = api.Indexing

@@ -4,7 +4,7 @@ package client
 //
 //	client.Set("name", "Ada").Inc("visits", 1).Unset("draft")
 //
-// Paths are dotted ("address.city", "tags.0"). docs/update-operators.md says
+// Paths are dotted ("address.city", "tags.0"). docs/updates.md says
 // what each operator does; a D with the operators as keys does the same.
 type Update map[string]any
 

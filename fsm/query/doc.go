@@ -1,6 +1,6 @@
 // Package query is the language in which documents are found, put in order, shown
 // and changed: MongoDB's filters, sorts, projections, expressions and updates.
-// docs/query.md, docs/updates.md and docs/expressions.md describe the language.
+// docs/query.md, docs/updates.md and docs/aggregation.md describe the language.
 //
 // It knows documents (client/doc) and nothing of where they are stored. All of
 // it is pure: the same query, the same document and the same Options give the same

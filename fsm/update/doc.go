@@ -1,5 +1,5 @@
 // Package update changes documents by operators: {"$set": {"a.b": 1}, "$inc":
-// {"n": 2}}. The language is a part of MongoDB's; docs/update-operators.md has
+// {"n": 2}}. The language is a part of MongoDB's; docs/updates.md has
 // all of it, and where it differs.
 //
 // It knows documents (client/doc) and nothing of where they are stored. Parse

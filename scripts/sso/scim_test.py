@@ -9,7 +9,7 @@ from scim2_tester import check_server
 
 http = Client(base_url=sys.argv[1], headers={"Authorization": f"Bearer {sys.argv[2]}"}, trust_env=False, timeout=30)
 results = check_server(SyncSCIMClient(http), seed=1)
-# Removing "active" does not reactivate a user (docs/scim.md), so the attribute stays false.
+# Removing "active" does not reactivate a user (docs/oidc.md), so the attribute stays false.
 results = [result for result in results if result.reason != "PATCH modify() did not remove attribute 'active'"]
 counts = collections.Counter(result.status.name for result in results)
 print(dict(counts))

@@ -34,7 +34,7 @@ type jsonUpdate struct {
 	}
 }
 
-// jsonResult is a result as docs/live-http.md tells clients to keep it.
+// jsonResult is a result as docs/live-queries.md tells clients to keep it.
 type jsonResult []map[string]any
 
 func (r jsonResult) apply(u jsonUpdate) jsonResult {

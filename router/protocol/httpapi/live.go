@@ -29,9 +29,9 @@ const (
 // merges further changes into the next one.
 func liveRoutes() []*route {
 	return []*route{
-		rawEndpoint("GET /v1/live", "openLiveSocket", "Live queries over a WebSocket; /docs/live-http has the messages", jsonType, serveLiveSocket).
+		rawEndpoint("GET /v1/live", "openLiveSocket", "Live queries over a WebSocket; /docs/live-queries has the messages", jsonType, serveLiveSocket).
 			public().streams().returns(http.StatusSwitchingProtocols),
-		rawEndpoint("GET /v1/live/{collection}", "streamLiveQuery", "A live query as Server-Sent Events; /docs/live-http has the events", eventStreamType, serveLiveEvents).
+		rawEndpoint("GET /v1/live/{collection}", "streamLiveQuery", "A live query as Server-Sent Events; /docs/live-queries has the events", eventStreamType, serveLiveEvents).
 			streams(),
 	}
 }

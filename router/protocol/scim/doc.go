@@ -1,5 +1,5 @@
 // Package scim serves SCIM 2.0 (RFC 7643 and 7644), with which an identity provider creates, changes and
-// deactivates its users and groups (docs/scim.md).
+// deactivates its users and groups (docs/oidc.md).
 //
 // It translates between resources and the placement group's directory, and decides no permission. The
 // library elimity-com/scim supplies schemas, validation and discovery. Its handlers are not used, because they
