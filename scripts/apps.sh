@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the MongoDB port with real applications. docs/mongodb-apps.md describes both modes.
+# Tests the MongoDB port with real applications.
 #
 #   apps.sh apps      installs the packages in scripts/apps and runs their checks (APPS=a,b selects)
 #   apps.sh suites    installs the packages in scripts/suites and runs their own tests (SUITES=a,b selects)

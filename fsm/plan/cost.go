@@ -2,7 +2,7 @@ package plan
 
 // Plans are compared by the time of a node's CPU that they take, in microseconds. These are
 // the figures of BenchmarkPlanCosts (package fsm): documents of 1 KiB, blocks in the cache.
-// docs/query-planner.md has the same table. What counts is their ratio: a look-up costs as much as
+// What counts is their ratio: a look-up costs as much as
 // six steps of a scan.
 const (
 	searchCost = 15   // find the first entry of a range of keys

@@ -18,7 +18,9 @@ func TestDocument(t *testing.T) {
 		}
 		return string(text)
 	}
-	filters, expressions := page("query.md"), page("expressions.md")
+	filters := page("query.md")
+	_, expressions, _ := strings.Cut(page("aggregation.md"), "\n## Expressions\n")
+	expressions, _, _ = strings.Cut(expressions, "\n## ")
 
 	table := map[string]bool{}
 	name := regexp.MustCompile("`(\\$[a-zA-Z]\\w*)`")

@@ -8,15 +8,14 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// The examples of docs/update-operators.md do what it says.
-func TestDocumentedExamples(t *testing.T) {
-	text, err := os.ReadFile("../../docs/update-operators.md")
+// An example has three lines: a document, an update, and the result or the error.
+func TestExamples(t *testing.T) {
+	text, err := os.ReadFile("testdata/examples.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
-	blocks := strings.Split(string(text), "```update\n")[1:]
+	blocks := strings.Split(strings.TrimSpace(string(text)), "\n\n")
 	for _, block := range blocks {
-		block, _, _ = strings.Cut(block, "\n```")
 		lines := strings.Split(block, "\n")
 		if len(lines) != 3 {
 			t.Errorf("not three lines: %s", block)

@@ -25,7 +25,7 @@ func (a *app) askCommand() *cli.Command {
 		Usage: "answer a question with a pipeline that a language model writes",
 		Description: `Sends the question and the names and types of the collections' fields to the
 OpenAI-compatible endpoint in --ask-url. Validates the model's pipeline, shows it with its
-estimated cost on standard error, and runs it read-only (see docs/ask.md). A valid pipeline
+estimated cost on standard error, and runs it read-only (see docs/assistants.md). A valid pipeline
 can still be wrong, so read it. The default --timeout is 2m.
 
 Examples:

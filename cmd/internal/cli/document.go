@@ -86,7 +86,7 @@ JSON and come from the last argument, --file or standard input:
   $push (with $each $position $slice $sort) $addToSet $pull $pullAll $pop $bit
 
 Use dot notation for nested fields ("address.city") and array elements ("tags.0",
-"tags.$[]"). The update can also be a pipeline. See docs/update-operators.md.
+"tags.$[]"). The update can also be a pipeline. See docs/updates.md.
 
 With --where FILTER, all matching documents are updated atomically. The update can
 then also be a replacement document (see docs/updates.md).

@@ -22,7 +22,7 @@ func (a *app) indexAdviceCommands() []*cli.Command {
 			Usage: "propose indexes, and name unused and redundant ones",
 			Description: `Analyzes the query history of one collection, or of all that you may read. Each
 proposal has its command, the queries that it serves, the expected gain, and its
-cost in writes and space. Nothing is changed. See docs/automatic-indexing.md.
+cost in writes and space. Nothing is changed. See docs/slow-queries.md.
 
 Examples:
   idb index advise

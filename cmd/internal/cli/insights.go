@@ -19,7 +19,7 @@ func (a *app) insightsCommand() *cli.Command {
 		Description: `Lists hot documents, conflicts, N+1 query patterns, deep paging, unbounded arrays,
 fields whose type has changed, unused collections, unusual request rates and latencies,
 and disks that will be full soon. Each insight has its evidence and a command. Nothing
-is changed. See docs/insights.md.
+is changed. See docs/monitoring.md.
 
 It needs the monitor or operate permission, and the read permission for insights with
 document IDs or field names. The exit code is 9 if a node did not respond.

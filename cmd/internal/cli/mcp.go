@@ -26,7 +26,7 @@ func (a *app) mcpCommand() *cli.Command {
 		Name: "mcp", Category: assistants,
 		Usage: "serve the Model Context Protocol to an AI assistant",
 		Description: `Gives an AI assistant tools for schemas, queries, query plans and insights,
-on standard input and output or over HTTP (see docs/mcp.md). The tools have the
+on standard input and output or over HTTP (see docs/assistants.md). The tools have the
 permissions of the user that this command logs in as. They only read, unless
 --allow-writes is given. --timeout limits each tool call.
 

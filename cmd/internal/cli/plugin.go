@@ -13,7 +13,7 @@ func (a *app) pluginCommand() *cli.Command {
 		Name: "plugin", Category: extensions,
 		Usage: "write, publish, install and call plugins",
 		Description: `A plugin is a WebAssembly module that adds functions, write hooks, triggers, stored
-procedures or merge functions to a cluster. See docs/plugins.md and docs/marketplace.md.
+procedures or merge functions to a cluster. See docs/plugins.md and docs/writing-plugins.md.
 
 Examples:
   idb plugin list`,

@@ -24,7 +24,7 @@ func (a *app) registryCommand() *cli.Command {
 		Name: "registry", Category: extensions,
 		Usage: "use, host and mirror plugin registries",
 		Description: `A registry is a signed index with packages, as static files. Its LOCATION is a folder,
-s3://BUCKET/FOLDER, or for reading also an http or https URL. See docs/marketplace.md.
+s3://BUCKET/FOLDER, or for reading also an http or https URL. See docs/writing-plugins.md.
 
 Examples:
   idb registry list`,

@@ -33,7 +33,7 @@ Examples:
 			Usage: "list the most expensive query shapes",
 			Description: `Lists query statistics by shape. Queries that differ only in their literal values
 have the same shape, shown with ? for each value. Each node keeps its 1,000 most
-recently used shapes until it restarts.
+recently used shapes, also across restarts.
 
 --by sorts by total (total time), calls, mean, max or examined (documents examined per
 document returned; a high ratio suggests a missing index). The exit code is 9 if a

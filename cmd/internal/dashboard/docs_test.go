@@ -25,28 +25,39 @@ const repository = "../../.."
 var searches = map[string]string{
 	"backup":                "backup",
 	"point-in-time restore": "restore",
-	"replication":           "replication",
-	"sharding":              "sharding",
-	"TTL":                   "ttl",
+	"replication":           "architecture",
+	"sharding":              "architecture",
+	"TTL":                   "collections#ttl-indexes",
 	"permission":            "users",
-	"TLS":                   "tls",
-	"quorum":                "replication",
-	"failover":              "replication",
+	"TLS":                   "security",
+	"quorum":                "architecture",
+	"failover":              "architecture",
 	"change stream":         "feeds",
 	"upgrade":               "upgrades",
-	"mongosh":               "mongosh",
+	"mongosh":               "drivers",
 
 	"python":               "sdk-python",
-	"pymongo":              "python",
+	"pymongo":              "drivers",
 	"add a node":           "scaling#add-a-node",
 	"read-only user":       "users#create-a-read-only-user",
 	"slow query":           "slow-queries",
 	"restore collection":   "restore",
-	"full disk":            "storage#full-disks",
+	"full disk":            "troubleshooting#full-disks",
 	"slow node":            "troubleshooting#a-node-is-slow",
 	"kubernetes":           "deployment#run-on-kubernetes",
 	"migrat":               "migrations",
 	"migrate from mongodb": "migrate-from-mongodb",
+
+	"realtime":          "live-queries",
+	"real-time":         "live-queries",
+	"subscription":      "live-queries",
+	"CORS":              "http",
+	"REST":              "http",
+	"RLS":               "policies",
+	"foreign key":       "references",
+	"SSO":               "oidc",
+	"high availability": "architecture",
+	"cluster level":     "upgrades",
 }
 
 func getDocs(path string) *httptest.ResponseRecorder {
@@ -206,6 +217,7 @@ func TestPages(t *testing.T) {
 		}
 	}
 	generated := map[string]bool{"cli": true, "protocol": true}
+	clusterLevel := regexp.MustCompile(`(?i)\blevel [1-9]\b`)
 	for name := range m.pages {
 		source, _ := docs.Files.ReadFile(name + ".md")
 		if listed[name] != 1 {
@@ -213,6 +225,9 @@ func TestPages(t *testing.T) {
 		}
 		if n := strings.Count(hiddenTabs.ReplaceAllString(string(source), ""), "\n"); n > 300 && !generated[name] {
 			t.Errorf("%s.md has %d lines; split it", name, n)
+		}
+		if found := clusterLevel.Find(source); found != nil && name != "upgrades" && !generated[name] {
+			t.Errorf("%s.md names %s, which belongs in upgrades.md", name, found)
 		}
 	}
 	paths, _ := filepath.Glob(repository + "/docs/*.md")

@@ -196,7 +196,7 @@ func TestCostOfCommit(t *testing.T) {
 		least = min(least, applied()-before)
 	}
 	if least != 5 {
-		t.Errorf("a commit over two groups made %d log entries, docs/transactions.md says 5", least)
+		t.Errorf("a commit over two groups made %d log entries, txn/DESIGN.md says 5", least)
 	}
 	// One group: one entry.
 	least = 1 << 63
@@ -216,6 +216,6 @@ func TestCostOfCommit(t *testing.T) {
 		least = min(least, applied()-before)
 	}
 	if least != 1 {
-		t.Errorf("a commit within one group made %d log entries, docs/transactions.md says 1", least)
+		t.Errorf("a commit within one group made %d log entries, txn/DESIGN.md says 1", least)
 	}
 }

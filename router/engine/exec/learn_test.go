@@ -94,7 +94,7 @@ func (c *orders) latest(status string) api.FindRequest {
 	return c.query(fmt.Sprintf(`{"status":%q}`, status), `{"created":-1}`, 1)
 }
 
-// work runs a query, and weighs the entries and documents that it has read as docs/query-planner.md does.
+// work runs a query, and weighs the entries and documents that it has read as fsm/plan/cost.go does.
 func (c *orders) work(q api.FindRequest) float64 {
 	c.t.Helper()
 	reads := Component[*Executor](c.Nodes["n1"].Router)

@@ -33,4 +33,15 @@
 // Stability comes from gaps between thresholds. An index is tried at twice its cost in writes, and reverted only when
 // its losses have reached the cost of a rebuild. Each reversal quadruples that allowance and the pause before another
 // trial.
+//
+// Proposed fields are in the order equality, sort, range; without a limit, or with `$in`, the range precedes the sort.
+// An index is partial if all its queries compare a field with one boolean or require that it exists. It is covering if
+// a query needs up to four more fields of at least 20 documents. An `$or` of up to four branches gets an index for
+// each. An index becomes global if the skipped groups outweigh twice its cost in writes, and then keeps its scope for
+// an hour. Estimates use 200 documents and up to 200 writes of the last minute. An index is unused only if every node
+// has recorded queries for the whole period.
+//
+// The job runs every five seconds, and stores decisions in `system.indexing`. An index must be expected to earn its
+// build within an hour. Replays repeat hourly, and when indexes, queries or costs change. A proposal displaces an index
+// only for four times the net gain.
 package advisor

@@ -55,7 +55,7 @@ var peerCalls = regexp.MustCompile(`(?m)^idb_requests_total\{kind="([a-z_]+)",ou
 // in virtual time, with a network where only messages between nodes take time,
 // an operation takes as many times a message's way as there are messages in
 // series; and with a disk where only syncs do, as many times a sync as there are
-// syncs in series, of the leader and of a majority. docs/transactions.md has the
+// syncs in series, of the leader and of a majority. txn/DESIGN.md has the
 // numbers ("What it costs").
 func TestCostInSeries(t *testing.T) {
 	if testing.Short() {
@@ -198,7 +198,7 @@ func TestCostInSeries(t *testing.T) {
 		} {
 			syncs, called := least(x.what, x.do)
 			if syncs -= idle; x.syncs >= 0 && syncs != x.syncs || called != x.calls {
-				t.Errorf("%s: %d syncs of all nodes and calls %s, docs/transactions.md says %d and %s", x.what, syncs, called, x.syncs, x.calls)
+				t.Errorf("%s: %d syncs of all nodes and calls %s, txn/DESIGN.md says %d and %s", x.what, syncs, called, x.syncs, x.calls)
 			}
 		}
 		twice := func(do func() error) func() error {
@@ -243,10 +243,10 @@ func TestCostInSeries(t *testing.T) {
 			syncs := least(sync, x.syncs)
 			t.Logf("%s: %.2f messages, %.2f syncs in series", x.what, messages, syncs)
 			if off := messages - float64(x.messages); off < 0 || off > 0.5 {
-				t.Errorf("%s: %.2f messages between nodes in series, docs/transactions.md says %d", x.what, messages, x.messages)
+				t.Errorf("%s: %.2f messages between nodes in series, txn/DESIGN.md says %d", x.what, messages, x.messages)
 			}
 			if off := syncs - float64(x.syncs); off < 0 || off > 0.5 {
-				t.Errorf("%s: %.2f syncs in series, docs/transactions.md says %d", x.what, syncs, x.syncs)
+				t.Errorf("%s: %.2f syncs in series, txn/DESIGN.md says %d", x.what, syncs, x.syncs)
 			}
 		}
 	})

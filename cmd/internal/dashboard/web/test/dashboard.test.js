@@ -484,6 +484,25 @@ test('the other pages, and the documentation', async () => {
   await page.close()
 })
 
+test('the manual forwards old addresses, and remembers the language of its samples', async () => {
+  const page = await browser.open(cluster.url() + 'docs/ttl')
+  await page.waitForURL('**/docs/collections#ttl-indexes')
+  await page.goto(cluster.url() + 'docs/operations#a-lost-disk')
+  await page.waitForURL('**/docs/disaster-recovery#replace-a-lost-disk')
+
+  await page.goto(cluster.url() + 'docs/transactions')
+  const sample = page.locator('.tabs').first()
+  assert.deepEqual(await sample.getByRole('tab').allInnerTexts(), ['TypeScript', 'Python', 'Go', 'CLI'])
+  assert.match(await sample.getByRole('tabpanel').innerText(), /await db\.transaction/)
+  await sample.getByRole('tab', { name: 'Python' }).click()
+  await page.keyboard.press('ArrowRight')
+  assert.match(await sample.getByRole('tabpanel').innerText(), /db\.Transact\(/)
+  await browser.look(page, 'docs-tabs')
+  await page.goto(cluster.url() + 'docs/indexes')
+  assert.equal(await sample.getByRole('tab', { selected: true }).innerText(), 'Go')
+  await page.close()
+})
+
 // answer has a page hear something else than the cluster says.
 const answer = (page, operation, change) =>
   page.route('**/ui/api/' + operation, async (route) => {

@@ -55,7 +55,7 @@
     <label class="row small"><input type="checkbox" bind:checked={sendValues} /> Also send stored values: enumerations, ranges, keys and error messages</label>
   </form>
 {:else}
-  <p class="empty">Questions need a language model. Start the node with <code>--ask-url</code>, as <a href="/docs/ask">the manual</a> describes.</p>
+  <p class="empty">Questions need a language model. Start the node with <code>--ask-url</code>, as <a href="/docs/assistants#ask-questions-in-plain-language">the manual</a> describes.</p>
 {/if}
 
 {#if error}<p class="failure" role="alert">{error}</p>{/if}

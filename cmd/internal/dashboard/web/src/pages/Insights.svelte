@@ -43,7 +43,7 @@
   <h1>Insights</h1>
   <button class="push" type="button" disabled={loading} onclick={load}>Refresh</button>
 </div>
-<p class="lead">Problems in the workload and the data. <a href="/docs/insights">What is checked</a></p>
+<p class="lead">Problems in the workload and the data. <a href="/docs/monitoring#insights">What is checked</a></p>
 {#if error}<p class="failure" role="alert">{error}</p>{:else if !report}<p class="empty">Loading…</p>{/if}
 {#each report?.missing ?? [] as n (n.node)}<p class="warn small">Node {n.node} did not respond: {n.error}</p>{/each}
 {#each report?.notes ?? [] as note (note)}<p class="muted small">{note}</p>{/each}
