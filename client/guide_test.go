@@ -38,24 +38,6 @@ type Account struct {
 	Balance int64 `idb:"balance"`
 }
 
-func guideStreams(ctx context.Context, db *client.DB, position string) error {
-	opened := client.NewEvent{Type: "opened", Data: client.D{"owner": "Ada"}}
-	err := db.Transact(ctx, func(tx *client.Tx) error {
-		if _, err := tx.Append(ctx, "accounts", "ada", client.NoStream, opened); err != nil {
-			return err
-		}
-		return tx.Collection("owners").Put("ada", client.D{"name": "Ada"})
-	})
-	for e, err := range db.Streams("accounts").Read(ctx, client.EventQuery{After: position, Follow: true}) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(e.Stream, e.Version, e.Type, e.Data)
-		position = e.Position
-	}
-	return err
-}
-
 func guideConsume(ctx context.Context, db *client.DB) error {
 	err := db.CreateConsumer(ctx, client.Consumer{Name: "billing", Collection: "orders"})
 	if err != nil {
@@ -90,66 +72,6 @@ func guideStart(ctx context.Context) error {
 	return nil
 }
 
-func guideTextSearch(ctx context.Context, db *client.DB) error {
-	search := client.Search(client.D{"text": client.D{"path": "body", "query": "coffee"}})
-	for d, err := range db.Collection("articles").Find(ctx, client.D{"year": 2024}, search, client.Limit(10)) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(d.ID, d.Score())
-	}
-	return nil
-}
-
-func guideSchema(ctx context.Context, db *client.DB) error {
-	users := db.Collection("users")
-	if _, err := users.SetSchema(ctx, client.Schema{JSONSchema: client.D{"required": []string{"name"}}}); err != nil {
-		return err
-	}
-	_, err := users.Put(ctx, "ada", client.D{"age": 36})
-	if e, ok := errors.AsType[*client.Error](err); ok && e.Validation != nil {
-		for _, v := range e.Validation.Violations {
-			fmt.Println(v.Path, v.Rule, v.Message)
-		}
-	}
-	return nil
-}
-
-type City struct {
-	ID      string    `idb:"_id"`
-	Version int64     `idb:"_version"`
-	Changed time.Time `idb:"_updatedAt"`
-	Name    string    `idb:"name"`
-}
-
-func guideVectors(ctx context.Context, articles *client.Collection) error {
-	_, err := articles.CreateIndex(ctx, client.VectorIndex("vectors", client.VectorField{Path: "embedding", Dimensions: 3}, "year"))
-	if err != nil {
-		return err
-	}
-	if err := articles.AwaitIndex(ctx, "vectors"); err != nil {
-		return err
-	}
-	similar := client.Similar(client.VectorQuery{Vector: []float32{1, 0, 0}})
-	for d, err := range articles.Find(ctx, client.D{"year": 2020}, similar, client.Limit(10)) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(d.ID, d.Score())
-	}
-	return nil
-}
-
-func guideLive(ctx context.Context, tasks *client.Collection) error {
-	for q, err := range tasks.Live(ctx, client.D{"done": false}, client.Sort("due"), client.Limit(10)) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(q.Time(), q.Documents(), q.Patches())
-	}
-	return nil
-}
-
 func guideLiveSet(ctx context.Context, db *client.DB) error {
 	set := db.Live()
 	defer set.Close()
@@ -167,20 +89,6 @@ func guideLiveSet(ctx context.Context, db *client.DB) error {
 		}
 		fmt.Println(open.Documents(), totals.Documents())
 	}
-}
-
-func guideFeed(ctx context.Context, db *client.DB, token []byte) error {
-	feed, err := db.Collection("orders").Watch(ctx, client.ResumeFrom(token))
-	if err != nil {
-		return err
-	}
-	defer feed.Close(ctx)
-	for feed.Next(ctx) {
-		e := feed.Event()
-		fmt.Println(e.Kind, e.Document)
-		token = e.Token
-	}
-	return feed.Err()
 }
 
 func guideTraces(ctx context.Context) error {
@@ -245,11 +153,6 @@ func guideDocument(ctx context.Context, users *client.Collection) error {
 	line := d.JSON()
 	_, _, _ = city, ok, line
 	return err
-}
-
-func guideUpdate(ctx context.Context, users *client.Collection) {
-	users.Update(ctx, "u17", client.Set("name", "Ada").Inc("visits", 1).Push("tags", "new"))
-	users.Update(ctx, "u17", client.D{"$set": client.D{"name": "Ada"}})
 }
 
 func guideNewID(ctx context.Context, users *client.Collection) error {
@@ -335,16 +238,6 @@ func guideFind(ctx context.Context, users *client.Collection) error {
 	return err
 }
 
-func guideScan(ctx context.Context, users *client.Collection) error {
-	for d, err := range users.Scan(ctx, client.Prefix("acme/"), client.Limit(100)) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(d.ID)
-	}
-	return nil
-}
-
 // page prints the next 100 users and returns the cursor of the following page,
 // or nil after the last one.
 func page(ctx context.Context, users *client.Collection, from []byte) ([]byte, error) {
@@ -420,14 +313,14 @@ func TestGuide(t *testing.T) {
 			t.Fatal(err)
 		}
 		found := blocks.FindAllStringSubmatch(tabs.ReplaceAllString(string(b), ""), -1)
-		examples += len(found)
+		examples += len(blocks.FindAll(b, -1))
 		for _, m := range found {
 			if !strings.Contains(code, "\n"+strings.Join(lines(m[1]), "\n")+"\n") {
 				t.Errorf("%s: this example is not in client/guide_test.go, so nothing compiles it:\n%s", file, m[1])
 			}
 		}
 	}
-	if examples < 17 {
+	if examples < 30 {
 		t.Errorf("found only %d examples", examples)
 	}
 }

@@ -120,7 +120,7 @@
       {#if found.length > MOST}<p class="muted small">Search to see the other {found.length - MOST} packages.</p>{/if}
     {:else}<p class="muted">No packages found.</p>{/if}
   {/each}
-  {#if registries?.length === 0}<p class="muted">The cluster has no registries. An administrator adds one with <code>idb registry add</code>. <a href="/docs/writing-plugins#publish-a-plugin">About registries</a></p>{/if}
+  {#if registries?.length === 0}<p class="muted">The cluster has no registries. An administrator adds one with <code>idb registry add</code>. <a href="/docs/plugins#install-a-plugin">About registries</a></p>{/if}
 </section>
 
 <style>
