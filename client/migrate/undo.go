@@ -111,9 +111,13 @@ func (l *ledger) checkHistory(ctx context.Context, actions []action) error {
 			case StepUndoing:
 				advice = fmt.Sprintf("undo the rest yourself and run idb migrate accept %d --complete", a.record.Number)
 			}
-			return &client.Error{Code: api.CodeHistoryExpired, Op: "migrate", Collection: s.Step.Collection, Message: fmt.Sprintf(
+			message := fmt.Sprintf(
 				"%s, step %d (%s): the previous versions, from %s, are no longer in the history (%s, or restore a backup)",
-				a.record.Name, a.step+1, &s.Step, s.Undo.Since.Time().UTC().Format(time.RFC3339), advice)}
+				a.record.Name, a.step+1, &s.Step, s.Undo.Since.Time().UTC().Format(time.RFC3339), advice)
+			if copied {
+				message += "; if the collection was restored to a time before this step, add no reverse, and restore the records too"
+			}
+			return &client.Error{Code: api.CodeHistoryExpired, Op: "migrate", Collection: s.Step.Collection, Message: message}
 		}
 		if err = unless(err, api.CodeCollectionNotFound); err != nil { // a rename may be half undone
 			return err

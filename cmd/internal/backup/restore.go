@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -217,6 +218,11 @@ func (r *restoring) prepare(ctx context.Context, p *restorePlan) error {
 		r.Say("not restored: _version and _createdAt of documents, which needs cluster level 4 (idb cluster finalize)")
 	}
 	r.Say("restoring as of %s", when(p.at)) // early, because --again needs it after a crash
+	for _, c := range have {
+		if strings.HasPrefix(c.Name, api.MigrationRecords) && !p.has(c.Name) && r.Into == "" {
+			r.Say("not restored: %s, so migrations from after that time still count as applied (see docs/migrations.md)", c.Name)
+		}
+	}
 	if len(r.Collections) > 0 {
 		return nil
 	}

@@ -395,3 +395,29 @@ func TestBackupInheritsKeep(t *testing.T) {
 		t.Errorf("changes are retained for %v", longest)
 	}
 }
+
+func TestRestoreToBeforeAMigration(t *testing.T) {
+	t.Parallel()
+	r, backups, files := newRestoreRig(t), t.TempDir(), t.TempDir()
+	const cents = "steps:\n  - update: {collection: items, update: {$mul: {price: 100}}}\n"
+	if err := os.WriteFile(filepath.Join(files, "0001_cents.yaml"), []byte(cents), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	says := func(output, text string, want bool) {
+		t.Helper()
+		if strings.Contains(output, text) != want {
+			t.Errorf("%q is expected (%t) in:\n%s", text, want, output)
+		}
+	}
+	r.run(`put items a {"price":1}`)
+	r.run("backup create %s", backups)
+	r.run("migrate up --dir %s", files)
+	says(r.run("backup restore %s --collection items --into copy", backups), "still count as applied", false)
+	r.run("collection drop items --yes")
+	says(r.run("backup restore %s --collection items", backups), "still count as applied", true)
+	says(r.exits(exit.NotFound, "migrate down"), "add no reverse", true)
+
+	r.run("collection drop system.migrations --yes")
+	r.run("migrate up --dir %s", files)
+	says(r.run("get items a"), `"price":100}`, true)
+}
