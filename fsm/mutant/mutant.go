@@ -460,6 +460,7 @@ const (
 	StandbyPartialCommit Name = "standby-partial-commit" // a standby applies the part of a commit that a page has
 	StandbyUncut         Name = "standby-uncut"          // a page of changes passes a change of the catalog
 	StandbyCopyVisible   Name = "standby-copy-visible"   // a standby copies a collection under its real name
+	StandbyCreatedEarly  Name = "standby-created-early"  // a new collection is visible before the copies of older ones
 	StandbyClockBehind   Name = "standby-clock-behind"   // a standby stores documents that its clock has not reached
 	StandbyKeepsNothing  Name = "standby-keeps-nothing"  // a former primary does not store its unreplicated writes
 	StandbyAppliedEarly  Name = "standby-applied-early"  // a standby with a backlog reports that it has caught up

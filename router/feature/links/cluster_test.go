@@ -27,6 +27,8 @@ type world struct {
 	t        *testing.T
 	clusters map[string]*cluster
 	cut      atomic.Bool // no cluster reaches another
+
+	onReply func(*api.PullRequest, *api.PullReply) // may change a reply; set before the first link
 }
 
 type cluster struct {
@@ -111,6 +113,9 @@ func (c conn) Call(ctx context.Context, _ api.Kind, req, reply api.Message) erro
 	}
 	if e != nil {
 		return e
+	}
+	if c.w.onReply != nil {
+		c.w.onReply(&pull, response)
 	}
 	return api.Decode(api.Append(nil, response), reply)
 }

@@ -84,10 +84,15 @@ func (f *standby) findCopies(ctx context.Context, want []api.Descriptor, created
 		return err
 	}
 	for i := range slices.Backward(want) { // the newest collections are the likeliest to be purged meanwhile
-		if number := want[i].Collection.ID; f.copies[number] == 0 {
-			if err := f.copyCollection(ctx, &want[i], number == created); err != nil {
-				return err
-			}
+		number := want[i].Collection.ID
+		if f.copies[number] != 0 {
+			continue
+		}
+		// A first copy or a reseed can also begin at the timestamp of a creation.
+		isEmpty := number == created
+		isOnlyChange := isEmpty && (len(f.newNames(want)) == 1 || mutant.On(mutant.StandbyCreatedEarly))
+		if err := f.copyCollection(ctx, &want[i], isEmpty, isOnlyChange); err != nil {
+			return err
 		}
 	}
 	return f.dropStaged(ctx)
@@ -107,12 +112,13 @@ func (f *standby) adopt(ctx context.Context, want []api.Descriptor) error {
 	})
 }
 
-// copyCollection copies a collection under a temporary name. An empty one gets its own name at once, if that is free.
-func (f *standby) copyCollection(ctx context.Context, d *api.Descriptor, isEmpty bool) error {
+// copyCollection copies a collection under a temporary name. If its creation is the only change that this cluster
+// lacks, it gets its own name at once, provided that is free.
+func (f *standby) copyCollection(ctx context.Context, d *api.Descriptor, isEmpty, isOnlyChange bool) error {
 	info := &d.Collection
 	create := &api.CollectionInfo{Name: stagedName(f.stored.Position.Time, info.ID), HashName: info.Name, Options: info.Options}
 	_, isTaken := f.view().Collection(info.Name)
-	if (isEmpty || mutant.On(mutant.StandbyCopyVisible)) && !isTaken && f.view().ViewNamed(info.Name) == nil {
+	if (isOnlyChange || mutant.On(mutant.StandbyCopyVisible)) && !isTaken && f.view().ViewNamed(info.Name) == nil {
 		create.Name, create.HashName = info.Name, ""
 	}
 	result, err := f.mirror(ctx, &placement.Mirror{Create: create})

@@ -88,6 +88,7 @@ var (
 	unlinkedDeletes = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestDeletesWithoutALink$", seconds: 30}
 	droppedCopies   = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestLinkingAgainAfterDroppingTheCopy$", seconds: 30}
 	twoEvents       = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestEventsAreNeverMerged$", seconds: 30}
+	copyAtCreation  = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestCopyFromTheCreationOfACollection$", seconds: 30}
 	standbyBacklog  = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestStandbyFollowsABacklogOfNames$", seconds: 30}
 	lateDrop        = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestSwitchoverIncludesLateChangesOfTheCatalog$", seconds: 30}
 	ownDocuments    = catcher{ring: "processes", pkg: "cmd/idb", run: "^TestSwitchoverComparesFirst$", seconds: 60}
@@ -546,6 +547,7 @@ var table = []row{
 	{mutant.StandbyPartialCommit, "a standby applies the part of a transaction that a page has", simStandby, `no prefix`, 10},
 	{mutant.StandbyUncut, "a standby gets changes of documents before an earlier change of the catalog", simStandby, `no prefix|diverged`, 3},
 	{mutant.StandbyCopyVisible, "readers of a standby see its first copy grow", simStandby, `no prefix`, 1},
+	{mutant.StandbyCreatedEarly, "a standby shows a new collection before the copies of older ones", copyAtCreation, `is visible before`, 1},
 	{mutant.StandbyClockBehind, "a standby with a slower clock gives documents other creation times", simStandby, `no prefix|diverged`, 5},
 	{mutant.StandbyKeepsNothing, "a former primary does not keep its unreplicated writes aside", simStandby, `lost write`, 5},
 	{mutant.StandbyAppliedEarly, "a standby with a backlog reports that it has caught up", standbyBacklog, `has in`, 1},
