@@ -271,6 +271,12 @@ part_growth() {
     measure cmd/internal/proof/chaos GrowthWait ${RATE:+-growth "$RATE"}
 }
 
+# DOCUMENTS documents with an index: load, restart, rebuild and backup (WORKDIR keeps the cluster, to resume)
+part_capacity() {
+    measure cmd/internal/proof/chaos Capacity -timeout 4h ${DOCUMENTS:+-capacity.documents "$DOCUMENTS"} \
+        ${WORKDIR:+-capacity.dir "$(realpath -m "$WORKDIR")"}
+}
+
 # the CPU time of 5 idle nodes with 64 shard groups, beside those of release 0.1.0
 part_idle() {
     local release

@@ -40,6 +40,16 @@ part_scenarios() {
     GODEBUG=tracebacklabels=1 gotest $proof/sim
 }
 
+# idb verify and network partitions while a cluster grows from 3 to 30 real nodes
+part_many-nodes() {
+    gotest $proof/chaos -run '^TestGrowthUnderVerify$' -idb "$PWD/bin/idb" -nodes 30
+}
+
+# the largest cluster in the simulator, with a power cut under load
+part_sim-many-nodes() {
+    GOMEMLIMIT=12GiB gotest $proof/sim -run '^TestManyNodes$' -nodes 256
+}
+
 race() {
     local packages
     mapfile -t packages < <("$GO" list "$@")

@@ -27,7 +27,7 @@ import (
 // ClusterOptions shape a cluster. The zero value works.
 type ClusterOptions struct {
 	Features   []engine.Feature // in addition to the standard ones
-	Nodes      int              // 1 to 7; zero means 3
+	Nodes      int              // zero means 3
 	Spares     int              // machines beside them that ask to join
 	Shards     int              // shard groups; zero means 1
 	Replicas   int              // of each group; zero means all nodes, at most 5
