@@ -64,8 +64,27 @@ func (s *Service) create(ctx context.Context, v *placement.View, link placement.
 	if err := s.noteOpened(ctx, &link, reply.Through); err != nil {
 		return err
 	}
-	_, err = s.add(ctx, link, false)
-	return err
+	if _, err := s.add(ctx, link, false); err != nil || !link.Spec.Exact {
+		return err
+	}
+	return s.awaitNames(ctx)
+}
+
+// awaitNames waits for the drops and renames that have begun. A former primary may have accepted them just before it
+// became a standby.
+func (s *Service) awaitNames(ctx context.Context) error {
+	_, err := s.e.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
+		for c := range v.Collections.Unsettled() {
+			if c.Renaming != nil || isEnding(c) {
+				return false
+			}
+		}
+		return true
+	})
+	if err != nil {
+		return api.Refuse(api.CodeOutcomeUnknown, "the link exists, but a drop or rename has not ended in time (repeat the request)")
+	}
+	return nil
 }
 
 func coversEverything(spec *api.LinkSpec) bool {

@@ -183,22 +183,48 @@ func TestSwitchoverCopiesNothing(t *testing.T) {
 	})
 }
 
+// beginSlowDrop begins a drop of items, which the shard groups confirm after two seconds.
+func beginSlowDrop(main *cluster) {
+	main.Mu.Lock()
+	main.AutoDrops = false
+	main.Mu.Unlock()
+	main.slow.Store(true)
+	time.AfterFunc(2*time.Second, func() {
+		main.Mu.Lock()
+		defer main.Mu.Unlock()
+		main.FinishNamesLocked()
+	})
+	go main.alter(api.AlterRequest{Name: "items", Action: api.AlterDrop})
+	main.await("the drop has begun", func() bool { return len(slices.Collect(main.view().Collections.Retained())) > 0 })
+}
+
+func TestFormerPrimaryFinishesItsDrop(t *testing.T) {
+	inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
+		main, spare := c[0], c[1]
+		main.write(`items/a {}`)
+		spare.pullFrom(main, everything)
+		spare.catchUp(main)
+		spare.do(api.LinksRequest{Action: api.LinksPromote})
+		beginSlowDrop(main)
+		main.pullFrom(spare, everything)
+		if slices.ContainsFunc(slices.Collect(main.view().Collections.Unsettled()), isEnding) {
+			t.Error("the standby is still dropping a collection on its own")
+		}
+		main.Mu.Lock()
+		main.AutoDrops = true
+		main.Mu.Unlock()
+		main.catchUp(spare)
+		main.has("items", `a {}`)
+		if kept := main.aside(spare); !slices.Equal(kept, []string{"items/ 0"}) {
+			t.Errorf("it has kept aside %q instead of the drop", kept)
+		}
+	})
+}
+
 // A drop ends when its shard groups have confirmed it, and not before the time of its request.
 func TestSwitchoverIncludesLateChangesOfTheCatalog(t *testing.T) {
 	for name, begin := range map[string]func(*cluster){
-		"unconfirmed": func(main *cluster) {
-			main.Mu.Lock()
-			main.AutoDrops = false
-			main.Mu.Unlock()
-			main.slow.Store(true)
-			time.AfterFunc(2*time.Second, func() {
-				main.Mu.Lock()
-				defer main.Mu.Unlock()
-				main.FinishNamesLocked()
-			})
-			go main.alter(api.AlterRequest{Name: "items", Action: api.AlterDrop})
-			main.await("the drop has begun", func() bool { return len(slices.Collect(main.view().Collections.Retained())) > 0 })
-		},
+		"unconfirmed": beginSlowDrop,
 		"dated ahead": func(main *cluster) {
 			id := main.e.NewRequestID()
 			id.Time = uint64(hlc.Timestamp(id.Time).Add(5 * time.Second))
