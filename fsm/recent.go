@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -96,7 +97,11 @@ type head struct {
 	deleted bool
 }
 
-// recentHeads remembers the heads of the documents that were written last, by
+func headOf(row *mvcc.Row) head {
+	return head{version: row.Version, created: row.Created, updated: row.Updated, size: uint32(len(row.Body)), deleted: row.Deleted}
+}
+
+// recentHeads caches the heads of the documents that Apply wrote or read last, by
 // their keys. Two generations, as above.
 type recentHeads struct {
 	young headTable

@@ -7,7 +7,9 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -144,4 +146,51 @@ func TestRetryAfterMany(t *testing.T) {
 	if !res.Wire.Duplicate || res.Wire.Version != 1 {
 		t.Errorf("%+v", res.Wire)
 	}
+}
+
+func TestCommitLooksADocumentUpOnce(t *testing.T) {
+	lookups := func(documents int) int {
+		r := newTxnRig(t)
+		var part txn.Part
+		for i := range hlc.Timestamp(11) {
+			id := fmt.Sprint(uint64(100 + i))
+			r.put(100+i, 1, id, `{"n":1}`)
+			part.Reads = append(part.Reads, txn.Read{Collection: 1, ID: id, At: 100 + i})
+			part.Writes = append(part.Writes, writes(t, id, `{"n":2}`).Writes...)
+		}
+		part.Reads, part.Writes = part.Reads[:documents], part.Writes[:documents]
+		r.heads.reset()
+		r.newest.Reset()
+		commit := &Txn{ID: txnID(1), Epoch: 1, Commit: &Commit{Parts: []PartitionPart{{1, part}}}}
+		a := r.newApplier(nil)
+		defer func() { _ = a.close() }()
+		var result Result
+		if err := a.command(&Command{Time: 200, Txn: commit}, &result); err != nil {
+			t.Fatal(err)
+		}
+		expect(t, "the commit", *result.Txn, txn.Committed, 200)
+		return int(a.reader.Keys)
+	}
+	if more := lookups(11) - lookups(1); more != 10 {
+		t.Errorf("10 more documents cost %d lookups", more)
+	}
+}
+
+// A command reads the rows from before its entry, including a tombstone that the entry has collected.
+func TestCollectedTombstoneIsNotCached(t *testing.T) {
+	r := newTxnRig(t)
+	remove := func(at uint64) Command {
+		item := api.WriteItem{RequestID: request(at, at), Op: api.OpDelete, ID: "b"}
+		return Command{Write: &Write{Partition: 1, Epoch: 1, Collection: 1, Item: item}}
+	}
+	r.put(100, 1, "b", `{}`)
+	r.do(110, remove(110))
+	r.do(120, Command{Horizon: &Horizon{History: []HistoryHorizon{{Collection: 1, At: 110}}}})
+	key := func() []byte { return mvcc.AppendDocument(nil, r.group, 1, 1, "b") }
+	collect := &Collect{Keys: [][]byte{mvcc.AppendTime(key(), 100)[groupBytes:], mvcc.AppendTime(key(), 110)[groupBytes:]}}
+	r.mustApply(mustEntry(t, r.index+1, Command{Collect: collect}, remove(130)))
+	if h, found := r.heads.get(key()); found {
+		t.Errorf("the cache has %+v, which a restarted replica would not find", h)
+	}
+	r.verify()
 }

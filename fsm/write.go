@@ -355,7 +355,7 @@ func (a *applier) install(k countKey, id string, next *mvcc.Row, was prior) erro
 	if was.inBatch {
 		p.older = append(was.pending.older, was.pending.newest)
 	}
-	a.m.heads.put(a.key, head{version: next.Version, created: next.Created, updated: next.Updated, size: uint32(len(next.Body)), deleted: next.Deleted})
+	a.m.heads.put(a.key, headOf(next))
 	a.docs[a.keep(a.key)] = p
 	a.written.add(a.key, next.Updated)
 	a.key = mvcc.AppendTime(a.key, next.Updated)
@@ -396,6 +396,10 @@ func (a *applier) current(op api.WriteOp, p pending, inBatch bool) (row mvcc.Row
 		return row, false, 0, err
 	}
 	row, found, err = reader.Newest(a.key)
+	// A transaction needs the head again. The reader may still see a tombstone that this batch has collected.
+	if found && !row.Deleted && !a.moved {
+		a.m.heads.put(a.key, headOf(&row))
+	}
 	return row, found, len(row.Body), err
 }
 
