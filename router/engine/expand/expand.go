@@ -173,10 +173,13 @@ func (x *Expansion) Sync(ctx context.Context, id string, stored, next doc.Raw) (
 	if _, synced := x.marker(stored); !synced {
 		base = nil
 	}
-	if !carried {
-		read = x.hashes(stored)
+	hasOld, hasNew := x.old.in(next), x.new.in(next)
+	var now hashes
+	if carried {
+		now = x.hashes(next)
+	} else if hasOld && hasNew { // otherwise the only shape is the edited one
+		read, now = x.hashes(stored), x.hashes(next)
 	}
-	now, hasOld, hasNew := x.hashes(next), x.old.in(next), x.new.in(next)
 	oldEdited, newEdited := now.old != read.old, now.new != read.new
 	var err error
 	switch {
@@ -261,7 +264,10 @@ func (x *Expansion) Lossy(ctx context.Context, id string, body doc.Raw) bool {
 // the job, so that a value which an expression rejects does not block unrelated writes.
 func (x *Expansion) untouched(stored, next doc.Raw) bool {
 	_, synced := x.marker(stored)
-	return stored != nil && !synced && !stored.Equal(next) && x.hashes(stored) == x.hashes(next)
+	if stored == nil || synced || stored.Equal(next) || x.new.in(stored) != x.new.in(next) {
+		return false
+	}
+	return x.hashes(stored) == x.hashes(next)
 }
 
 // consistent reports whether one shape of a document follows from the other.
@@ -288,7 +294,7 @@ func (x *Expansion) marker(body doc.Raw) (hashes, bool) {
 
 // hash ignores the order of fields and the types of numbers, which drivers do not preserve.
 func (s shape) hash(body doc.Raw) string {
-	var key []byte
+	key := make([]byte, 0, 128)
 	for _, f := range s {
 		if v := f.path.get(body); v == nil {
 			key = append(key, 0)
