@@ -465,6 +465,7 @@ const (
 	StandbyKeepsNothing  Name = "standby-keeps-nothing"  // a former primary does not store its unreplicated writes
 	StandbyAppliedEarly  Name = "standby-applied-early"  // a standby with a backlog reports that it has caught up
 	StandbyFenceEarly    Name = "standby-fence-early"    // a demotion does not wait for the drops that have begun
+	StandbyBeginsEarly   Name = "standby-begins-early"   // the creation of an exact link does not wait for the drops that have begun
 	LinkExtraUnseen      Name = "link-extra-unseen"      // a comparison ignores the documents that only the target has
 	LinkEventsMerged     Name = "link-events-merged"     // two events of one version are merged by field
 	LinkDropDeletes      Name = "link-drop-deletes"      // the documents of a copy that was dropped without a link count as deleted

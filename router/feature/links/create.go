@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 )
@@ -64,7 +65,7 @@ func (s *Service) create(ctx context.Context, v *placement.View, link placement.
 	if err := s.noteOpened(ctx, &link, reply.Through); err != nil {
 		return err
 	}
-	if _, err := s.add(ctx, link, false); err != nil || !link.Spec.Exact {
+	if _, err := s.add(ctx, link, false); err != nil || !link.Spec.Exact || mutant.On(mutant.StandbyBeginsEarly) {
 		return err
 	}
 	return s.awaitNames(ctx)

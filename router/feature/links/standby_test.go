@@ -1,6 +1,7 @@
 package links
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"reflect"
@@ -183,8 +184,10 @@ func TestSwitchoverCopiesNothing(t *testing.T) {
 	})
 }
 
-// beginSlowDrop begins a drop of items, which the shard groups confirm after two seconds.
-func beginSlowDrop(main *cluster) {
+var dropItems = api.AlterRequest{Name: "items", Action: api.AlterDrop}
+
+// beginSlowly begins a drop or rename, which the shard groups confirm after two seconds.
+func beginSlowly(main *cluster, change api.AlterRequest) {
 	main.Mu.Lock()
 	main.AutoDrops = false
 	main.Mu.Unlock()
@@ -194,37 +197,51 @@ func beginSlowDrop(main *cluster) {
 		defer main.Mu.Unlock()
 		main.FinishNamesLocked()
 	})
-	go main.alter(api.AlterRequest{Name: "items", Action: api.AlterDrop})
-	main.await("the drop has begun", func() bool { return len(slices.Collect(main.view().Collections.Retained())) > 0 })
+	go main.alter(change)
+	main.await("the change has begun", main.isChanging)
 }
 
-func TestFormerPrimaryFinishesItsDrop(t *testing.T) {
-	inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
-		main, spare := c[0], c[1]
-		main.write(`items/a {}`)
-		spare.pullFrom(main, everything)
-		spare.catchUp(main)
-		spare.do(api.LinksRequest{Action: api.LinksPromote})
-		beginSlowDrop(main)
-		main.pullFrom(spare, everything)
-		if slices.ContainsFunc(slices.Collect(main.view().Collections.Unsettled()), isEnding) {
-			t.Error("the standby is still dropping a collection on its own")
-		}
-		main.Mu.Lock()
-		main.AutoDrops = true
-		main.Mu.Unlock()
-		main.catchUp(spare)
-		main.has("items", `a {}`)
-		if kept := main.aside(spare); !slices.Equal(kept, []string{"items/ 0"}) {
-			t.Errorf("it has kept aside %q instead of the drop", kept)
-		}
-	})
+func (c *cluster) isChanging() bool {
+	return slices.ContainsFunc(slices.Collect(c.view().Collections.Unsettled()), changesLater)
+}
+
+func TestFormerPrimaryFinishesItsChanges(t *testing.T) {
+	for name, change := range map[string]api.AlterRequest{"items": dropItems, "things": {Name: "items", Action: api.AlterRename, To: "things"}} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
+				main, spare := c[0], c[1]
+				main.write(`items/a {}`)
+				spare.pullFrom(main, everything)
+				spare.catchUp(main)
+				spare.do(api.LinksRequest{Action: api.LinksPromote})
+				beginSlowly(main, change)
+				short, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				create := main.request(spare, everything)
+				if _, e := main.Links(short, main.node, &create); e == nil || e.Code != api.CodeOutcomeUnknown {
+					t.Errorf("a request that ends before the change returns %v", e)
+				}
+				main.pullFrom(spare, everything)
+				if main.isChanging() {
+					t.Error("the standby is still changing a collection on its own")
+				}
+				main.Mu.Lock()
+				main.AutoDrops = true
+				main.Mu.Unlock()
+				main.catchUp(spare)
+				main.has("items", `a {}`)
+				if kept := main.aside(spare); !slices.Equal(kept, []string{name + "/ 0"}) {
+					t.Errorf("it has kept aside %q instead of the change", kept)
+				}
+			})
+		})
+	}
 }
 
 // A drop ends when its shard groups have confirmed it, and not before the time of its request.
 func TestSwitchoverIncludesLateChangesOfTheCatalog(t *testing.T) {
 	for name, begin := range map[string]func(*cluster){
-		"unconfirmed": beginSlowDrop,
+		"unconfirmed": func(main *cluster) { beginSlowly(main, dropItems) },
 		"dated ahead": func(main *cluster) {
 			id := main.e.NewRequestID()
 			id.Time = uint64(hlc.Timestamp(id.Time).Add(5 * time.Second))

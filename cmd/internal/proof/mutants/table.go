@@ -91,6 +91,7 @@ var (
 	copyAtCreation  = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestCopyFromTheCreationOfACollection$", seconds: 30}
 	standbyBacklog  = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestStandbyFollowsABacklogOfNames$", seconds: 30}
 	lateDrop        = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestSwitchoverIncludesLateChangesOfTheCatalog$", seconds: 30}
+	formerPrimary   = catcher{ring: "unit", pkg: "router/feature/links", run: "^TestFormerPrimaryFinishesItsChanges$", seconds: 30}
 	ownDocuments    = catcher{ring: "processes", pkg: "cmd/idb", run: "^TestSwitchoverComparesFirst$", seconds: 60}
 	simErase        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "erase"}, seconds: 60}
 	simPlugin       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "plugin"}, seconds: 120}
@@ -552,6 +553,7 @@ var table = []row{
 	{mutant.StandbyKeepsNothing, "a former primary does not keep its unreplicated writes aside", simStandby, `lost write`, 5},
 	{mutant.StandbyAppliedEarly, "a standby with a backlog reports that it has caught up", standbyBacklog, `has in`, 1},
 	{mutant.StandbyFenceEarly, "a switchover revives a collection whose drop had begun", lateDrop, `has in items`, 1},
+	{mutant.StandbyBeginsEarly, "a former primary drops a collection when it is already a standby", formerPrimary, `on its own`, 1},
 	{mutant.LinkExtraUnseen, "a switchover promotes a standby with documents of its own", ownDocuments, `other documents than its primary`, 1},
 	{mutant.LinkEventsMerged, "two events of one version are merged", twoEvents, `the owner has`, 1},
 	{mutant.LinkDropDeletes, "a copy that was dropped without a link deletes its original", droppedCopies, `has in items`, 1},
