@@ -105,7 +105,7 @@ func (s *State) upsertNode(n Node) *Result {
 	if s.Level >= Level2 {
 		return refuse(api.CodeWrongCluster, "node %s is no member of the cluster any more (stop it; to have it back, start it with an empty data directory and --join)", n.ID)
 	}
-	if len(s.Nodes) >= MaxNodes {
+	if len(s.Nodes) >= s.Level.maxNodes() {
 		return refuse(api.CodeBadRequest, "the cluster has %d nodes, which is the limit", len(s.Nodes))
 	}
 	if n.ID == "" {

@@ -82,6 +82,14 @@ func (l Level) MaxIDBytes() int {
 	return oldMaxIDBytes
 }
 
+// maxNodes bounds the members of a cluster, with the nodes that wait to join.
+func (l Level) maxNodes() int {
+	if l >= Level5 {
+		return MaxNodes
+	}
+	return oldMaxNodes
+}
+
 // Form is the form of documents that entries may bring.
 func (l Level) Form() doc.Form {
 	if l >= Level2 {

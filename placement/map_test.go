@@ -208,7 +208,7 @@ func TestCheckSpec(t *testing.T) {
 		{3, 1025, 3, 271, "use 1 to 1024"},
 		{3, 8, 0, 271, "use 1 to 9"},
 		{0, 8, 1, 271, "no nodes"},
-		{300, 8, 1, 271, "at most 256"},
+		{1025, 8, 1, 271, "at most 1024"},
 		{3, 8, 3, 272, "no prime"},
 	} {
 		err := CheckSpec(c.nodes, c.shards, c.replicas, c.partitions)

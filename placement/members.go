@@ -149,8 +149,8 @@ func (s *State) await(n Node) *Result {
 	case found:
 		s.Waiting = slices.Clone(s.Waiting)
 		s.Waiting[i] = n
-	case len(s.Waiting)+len(s.Nodes) >= MaxNodes:
-		return refuse(api.CodeBadClusterRequest, "the cluster has %d nodes and %d that wait, the limit is %d", len(s.Nodes), len(s.Waiting), MaxNodes)
+	case len(s.Waiting)+len(s.Nodes) >= s.Level.maxNodes():
+		return refuse(api.CodeBadClusterRequest, "the cluster has %d nodes and %d that wait, the limit is %d", len(s.Nodes), len(s.Waiting), s.Level.maxNodes())
 	default:
 		s.Waiting = slices.Insert(slices.Clone(s.Waiting), i, n)
 	}

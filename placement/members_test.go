@@ -446,3 +446,16 @@ func TestArrangeRefused(t *testing.T) {
 		t.Errorf("a node of an older version: %v", err)
 	}
 }
+
+func TestNodeLimitDependsOnTheLevel(t *testing.T) {
+	for level, limit := range map[Level]int{Level4: 256, Level5: 1024} {
+		s := &State{Level: level, Nodes: []Node{{ID: "first"}}}
+		var last *Result
+		for i := range limit {
+			last = s.await(Node{ID: NodeID(fmt.Sprint("n", i)), Incarnation: "1", PeerAddr: "peer", Level: LatestLevel})
+		}
+		if len(s.Waiting) != limit-1 || last.Code != api.CodeBadClusterRequest {
+			t.Errorf("level %d: %d nodes wait, and the last one got %v", level, len(s.Waiting), last.Code)
+		}
+	}
+}

@@ -13,7 +13,8 @@ import (
 // Limits of the state.
 const (
 	maxViews      = 10_000
-	MaxNodes      = 256
+	MaxNodes      = 1024
+	oldMaxNodes   = 256 // below Level5
 	MaxShards     = 1024
 	MaxPartitions = 65_521 // the largest prime below 65,536
 	MaxMembers    = 5      // voters of the placement group

@@ -45,9 +45,9 @@ part_many-nodes() {
     gotest $proof/chaos -run '^TestGrowthUnderVerify$' -idb "$PWD/bin/idb" -nodes 30
 }
 
-# the largest cluster in the simulator, with a power cut under load
+# 300 nodes in the simulator, with a power cut under load
 part_sim-many-nodes() {
-    GOMEMLIMIT=12GiB gotest $proof/sim -run '^TestManyNodes$' -nodes 256
+    GOMEMLIMIT=12GiB gotest $proof/sim -run '^TestManyNodes$' -nodes 300
 }
 
 race() {
