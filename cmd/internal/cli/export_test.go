@@ -14,7 +14,7 @@ import (
 func TestExportOutlastsRestart(t *testing.T) {
 	t.Parallel()
 	const documents = 5000
-	dir, port := t.TempDir(), strconv.Itoa(freePorts(t, 3))
+	dir, port := t.TempDir(), strconv.Itoa(freePorts(t, 4))
 	run := func() *running {
 		db := start(t, "dev", "--shards=3", "--data", dir, "--port", port)
 		db.waitFor(t, "Ctrl-C ends it")
