@@ -591,6 +591,9 @@ func (a *applier) commit() error {
 			return err
 		}
 	}
+	if a.erased && !mutant.On(mutant.ErasureUnlisted) { // tombstones have got other keys
+		a.written.unlisted = max(a.written.unlisted, a.meta.clock)
+	}
 	// Before any lock is let go: see Machine.Unchanged.
 	a.m.written.add(a.meta.applied, &a.written)
 	a.m.gaps.split(&a.written)

@@ -321,11 +321,7 @@ type ChangesPage struct {
 // (package shardgroup). It refuses with CodeHistoryExpired if some changes behind
 // From are not known any more, or were never noted.
 func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
-	// Applied can lack the entry that has resolved a transaction whose locks the caller has seen released.
-	m.mu.RLock()
-	applied := m.meta.applied // before the reader, which then has that entry
-	m.mu.RUnlock()
-	r, err := m.reader()
+	r, applied, err := m.changeReader()
 	if err != nil {
 		return nil, err
 	}
@@ -401,8 +397,19 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 	return page, nil
 }
 
+// changeReader returns a reader, and a log entry that it has. Later entries have no changes at a timestamp that
+// was closed before the call.
+func (m *Machine) changeReader() (r *mvcc.Reader, applied uint64, err error) {
+	// Applied can lack the entry that has resolved a transaction whose locks the caller has seen released.
+	m.mu.RLock()
+	applied = m.meta.applied
+	m.mu.RUnlock()
+	r, err = m.reader()
+	return r, applied, err
+}
+
 // positions are those of the first changes that are asked for, in order; cut says that there are more.
-// applied is an entry that r has, and after which no such change can come; 0: none is known.
+// applied is an entry that r has, and after which no such change can come.
 func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions []placement.PartitionID, applied uint64) (found []ChangePosition, cut bool, err error) {
 	c := changeCollector{q: q, view: v, limit: cmp.Or(q.Limit, defaultChanges), to: AfterChanges(q.To)}
 	// A reader near the present needs only the tail, and saves a seek in every partition. Moves bring sealed rows too.

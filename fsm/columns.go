@@ -122,7 +122,7 @@ func (m *Machine) changedIDs(q *ChangesQuery, since map[placement.PartitionID]pl
 		return nil, true, nil
 	}
 	// A snapshot's reader may be older than a column, and lack changes that the column has.
-	r, err := m.reader()
+	r, applied, err := m.changeReader()
 	if err != nil {
 		return nil, false, err
 	}
@@ -132,7 +132,7 @@ func (m *Machine) changedIDs(q *ChangesQuery, since map[placement.PartitionID]pl
 	if m.unbroken(v, q, q.Partitions) != nil || slices.ContainsFunc(q.Partitions, moved) {
 		return nil, false, nil
 	}
-	found, cut, err := m.positions(r, v, q, q.Partitions, 0)
+	found, cut, err := m.positions(r, v, q, q.Partitions, applied)
 	if err != nil || cut && !mutant.On(mutant.ColumnsChangesCut) {
 		return nil, false, err
 	}

@@ -124,6 +124,29 @@ func (s *idCache) first(dst []mvcc.LocatedID, of placement.CollectionID, r idRan
 	return dst, rest, true
 }
 
+// uncached divides a range where a scan reaches the next cached IDs.
+func (s *idCache) uncached(of placement.CollectionID, r idRange, reverse bool) (gap, rest idRange) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	var cached []idRange
+	if c := s.of[of]; c != nil {
+		cached = c.ranges
+	}
+	gap = r
+	if reverse {
+		i := sort.Search(len(cached), func(i int) bool { return cached[i].to >= r.to })
+		if i > 0 {
+			gap.from = max(r.from, cached[i-1].to)
+		}
+		return gap, idRange{r.from, gap.from}
+	}
+	i := sort.Search(len(cached), func(i int) bool { return cached[i].from > r.from })
+	if i < len(cached) {
+		gap.to = min(r.to, cached[i].from)
+	}
+	return gap, idRange{gap.to, r.to}
+}
+
 // after returns what a scan of the range has left when it has passed an ID.
 func (r idRange) after(id string, reverse bool) idRange {
 	if reverse {

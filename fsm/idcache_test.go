@@ -96,6 +96,19 @@ func TestCachedIDs(t *testing.T) {
 	}
 }
 
+// A scan that begins just before cached IDs does not read those again.
+func TestCachedIDsFillGaps(t *testing.T) {
+	for step, reverse := range map[int]bool{-10: false, 10: true} {
+		r := newSpreadReplica(t, 31)
+		r.write(api.OpPut, rand.New(rand.NewPCG(1, 1)).Perm(2000)...)
+		firstIDs(t, r.Glance(r.of), spreadID(1000), reverse, 20)
+		if _, rows := firstIDs(t, r.Glance(r.of), spreadID(1000+step), reverse, 20); rows > 40 {
+			t.Errorf("reverse %v: 20 documents take %d rows", reverse, rows)
+		}
+		compareScans(t, r.Machine, r.of, spreadID(1000+2*step), reverse, 50)
+	}
+}
+
 // A repeated scan reads its documents and nothing else, in whatever number of partitions. An empty partition
 // costs no seek at a timestamp.
 func TestCachedIDsSaveSeeks(t *testing.T) {

@@ -80,11 +80,11 @@ func (s *snapshot) readIDs(c placement.CollectionID, r idRange, reverse bool) (i
 	scan := mvcc.Scan{Group: s.m.group, Collection: c, Reverse: reverse}
 	view := s.m.view.Load()
 	scan.Partitions = s.m.occupied(view, c, view.partitions)
-	ids, last, err := s.reader.FirstIDs(&scan, r.from, r.to, idsPerPartition)
+	read, rest := s.m.ids.uncached(c, r, reverse)
+	ids, last, err := s.reader.FirstIDs(&scan, read.from, read.to, idsPerPartition)
 	if err != nil {
 		return nil, r, err
 	}
-	read := r
 	if last != "" {
 		rest = r.after(last, reverse)
 		read = idRange{r.from, rest.from}

@@ -64,7 +64,7 @@ func (s *snapshot) Indexes(in int) (out []plan.Index, docs uint64, err error) {
 		}
 	}
 	slices.SortFunc(out, func(a, b plan.Index) int { return strings.Compare(a.Spec().Name, b.Spec().Name) })
-	if docs, err = s.m.documents(c); err == nil {
+	if docs, _, err = s.m.Count(c); err == nil {
 		err = s.m.know(out, docs)
 	}
 	return out, docs, err

@@ -74,12 +74,14 @@ type lockTable struct {
 	shared    map[docRef]sharers
 	ranged    []*held // those that hold ranges of more than a document
 	bytes     int     // of the prepared records
+	// writers are the prepared records with intents. A transaction that has scanned has a record in every partition.
+	writers map[placement.PartitionID][]*held
 }
 
 func newLockTable() lockTable {
 	return lockTable{
 		prepared: map[txnKey]*held{}, committed: map[txnKey]*txn.CommittedRecord{},
-		excl: map[docRef]*held{}, shared: map[docRef]sharers{},
+		excl: map[docRef]*held{}, shared: map[docRef]sharers{}, writers: map[placement.PartitionID][]*held{},
 	}
 }
 
@@ -105,6 +107,9 @@ func (t *lockTable) clone() lockTable {
 func (t *lockTable) add(h *held) {
 	t.prepared[h.txnKey] = h
 	t.bytes += h.size
+	if len(h.rec.Intents) > 0 {
+		t.writers[h.partition] = append(t.writers[h.partition], h)
+	}
 	for i := range h.rec.Intents {
 		n := &h.rec.Intents[i]
 		t.excl[docRef{h.partition, n.Collection, n.ID}] = h
@@ -138,6 +143,11 @@ func wide(r txn.Range) bool { return !single(&r) }
 func (t *lockTable) remove(h *held) {
 	delete(t.prepared, h.txnKey)
 	t.bytes -= h.size
+	if left := without(t.writers[h.partition], h); len(left) > 0 {
+		t.writers[h.partition] = left
+	} else {
+		delete(t.writers, h.partition)
+	}
 	for i := range h.rec.Intents {
 		n := &h.rec.Intents[i]
 		delete(t.excl, docRef{h.partition, n.Collection, n.ID})
@@ -157,15 +167,12 @@ func (t *lockTable) remove(h *held) {
 	}
 }
 
-// without is the list without one, in memory of its own.
+// without removes a record from a list, in place.
 func without(list []*held, h *held) []*held {
-	var left []*held
-	for _, o := range list {
-		if o != h {
-			left = append(left, o)
-		}
+	if i := slices.Index(list, h); i >= 0 {
+		return slices.Delete(list, i, i+1)
 	}
-	return left
+	return list
 }
 
 // blocks is who keeps a document from being written: a holder of an intent, or
@@ -220,8 +227,8 @@ func (t *lockTable) intentIn(p placement.PartitionID, r *txn.Range, self txn.ID)
 	}
 	var first *held
 	var at string
-	for _, h := range t.prepared {
-		for i := 0; h.partition == p && h.id != self && i < len(h.rec.Intents); i++ {
+	for _, h := range t.writers[p] {
+		for i := 0; h.id != self && i < len(h.rec.Intents); i++ {
 			if n := &h.rec.Intents[i]; n.Collection == r.Collection && r.Contains(n.ID) && (first == nil || n.ID < at) {
 				first, at = h, n.ID // the first, so that every replica names the same
 			}
@@ -435,7 +442,7 @@ func (m *Machine) IntentsIn(s *Range) []Holder {
 	defer m.locks.mu.RUnlock()
 	var out []Holder
 	for _, h := range m.locks.table.prepared {
-		if s.Partitions != nil && !slices.Contains(s.Partitions, h.partition) {
+		if len(h.rec.Intents) == 0 || s.Partitions != nil && !slices.Contains(s.Partitions, h.partition) {
 			continue
 		}
 		for i := range h.rec.Intents {

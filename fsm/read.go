@@ -707,12 +707,8 @@ func (m *Machine) Count(c placement.CollectionID) (docs, bytes uint64, err error
 	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	for _, p := range m.view.Load().partitions {
-		n := m.counts[countKey{p, c}]
-		docs += n.docs
-		bytes += n.bytes
-	}
-	return docs, bytes, nil
+	total := m.sums.totals[c]
+	return total.docs, total.bytes, nil
 }
 
 // newestReader finds newest versions, one after the other: in memory, or else in the engine. It

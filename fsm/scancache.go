@@ -119,7 +119,7 @@ func (s *snapshot) UseScanCache() (cached bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	docs, err := s.m.documents(scan.Collection)
+	docs, _, err := s.m.Count(scan.Collection)
 	if err != nil {
 		return false, err
 	}

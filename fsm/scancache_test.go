@@ -148,3 +148,24 @@ func TestScanCacheAfterErasure(t *testing.T) {
 	}
 	compareCached(t, h.Machine, then, in, "", "")
 }
+
+// A cached scan after a write reads the metadata of that log entry, and not that of all entries since the checkpoint.
+func TestChangedIDsReadRecentEntries(t *testing.T) {
+	const entries = 500
+	r := newSpreadReplica(t, 5)
+	for n := range entries {
+		r.write(api.OpPut, n)
+	}
+	q := ChangesQuery{Partitions: r.of.Ranges[0].Partitions, Collection: 1, From: AfterChanges(r.Clock())}
+	r.write(api.OpPut, 0)
+	q.To = r.Clock()
+	allocations := testing.AllocsPerRun(5, func() {
+		ids, known, err := r.changedIDs(&q, r.view.Load().since)
+		if err != nil || !known || len(ids) != 1 || !slices.Equal(ids[0], []string{spreadID(0)}) {
+			t.Fatal(ids, known, err)
+		}
+	})
+	if allocations >= entries {
+		t.Errorf("%v allocations after %d entries", allocations, entries)
+	}
+}

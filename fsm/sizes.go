@@ -7,15 +7,20 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// countSums summarizes Machine.counts, so that periodic work does not visit every collection.
+// countSums summarizes Machine.counts, so that periodic work does not visit every collection, nor a query every partition.
 type countSums struct {
 	sizes      map[placement.PartitionID]PartitionSize // without unique entries
+	totals     map[placement.CollectionID]counts
 	rows       uint64
 	superseded map[countKey]struct{} // where there are more versions than documents
 }
 
 func sumCounts(all map[countKey]counts) countSums {
-	s := countSums{sizes: map[placement.PartitionID]PartitionSize{}, superseded: map[countKey]struct{}{}}
+	s := countSums{
+		sizes:      map[placement.PartitionID]PartitionSize{},
+		totals:     map[placement.CollectionID]counts{},
+		superseded: map[countKey]struct{}{},
+	}
 	for k, c := range all {
 		s.replace(k, counts{}, c)
 	}
@@ -24,6 +29,13 @@ func sumCounts(all map[countKey]counts) countSums {
 
 func (s *countSums) replace(k countKey, old, now counts) {
 	s.rows += now.rows - old.rows
+	total := s.totals[k.collection]
+	total.add(counts{docs: now.docs - old.docs, bytes: now.bytes - old.bytes, rows: now.rows - old.rows})
+	if total == (counts{}) {
+		delete(s.totals, k.collection)
+	} else {
+		s.totals[k.collection] = total
+	}
 	if now.rows > now.docs {
 		s.superseded[k] = struct{}{}
 	} else {

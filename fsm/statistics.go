@@ -37,9 +37,8 @@ const (
 type statistics struct {
 	plans plan.Cache
 
-	mu   sync.Mutex
-	of   map[placement.IndexID]*indexStats  // guarded by mu
-	docs map[placement.CollectionID]counted // guarded by mu
+	mu sync.Mutex
+	of map[placement.IndexID]*indexStats // guarded by mu
 	// pending has the indexes that are new or wanted, so that missing need not visit all.
 	pending map[placement.IndexID]struct{} // guarded by mu
 	unseen  placement.IndexID              // guarded by mu; missing has noted no index from this one on
@@ -58,32 +57,6 @@ type indexStats struct {
 	// Of a pass through the entries; nil: there is none. Guarded by passing.
 	counter *plan.Counter
 	from    []byte
-}
-
-// counted is how many documents a collection had when so much was applied.
-type counted struct{ docs, applied uint64 }
-
-// documents is how many documents a collection has. It adds the partitions' counts up once
-// for all queries between two log entries.
-func (m *Machine) documents(c placement.CollectionID) (uint64, error) {
-	applied, s := m.Applied(), &m.stats
-	s.mu.Lock()
-	was, ok := s.docs[c]
-	s.mu.Unlock()
-	if ok && was.applied == applied {
-		return was.docs, m.readable(c)
-	}
-	docs, _, err := m.Count(c)
-	if err != nil {
-		return 0, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.docs == nil || len(s.docs) > 1000 {
-		s.docs = make(map[placement.CollectionID]counted)
-	}
-	s.docs[c] = counted{docs, applied}
-	return docs, nil
 }
 
 // old says that statistics are to be made anew: that they are so many times as old, or as far from

@@ -95,7 +95,7 @@ func (a *applier) validateSearch(r *txn.Range, self txn.ID) (*txn.Conflict, erro
 func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, string, error) {
 	var others []*held
 	for _, h := range a.m.held.prepared {
-		if h.id != self {
+		if h.id != self && len(h.rec.Intents) > 0 {
 			others = append(others, h)
 		}
 	}

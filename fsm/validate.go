@@ -182,11 +182,7 @@ func (a *applier) youngerIn(p placement.PartitionID, r *txn.Range) (id string, f
 		}
 		first = bytes.Clone(first)
 	}
-	reader, err := a.read()
-	if err != nil {
-		return "", false, err
-	}
-	stored, err := reader.Younger(start, end, r.At)
+	stored, err := a.storedYounger(start, end, r.At)
 	if err != nil {
 		return "", false, err
 	}
@@ -198,6 +194,19 @@ func (a *applier) youngerIn(p placement.PartitionID, r *txn.Range) (id string, f
 	}
 	k, err := mvcc.DecodeDocument(mvcc.AppendTime(first, 0)[groupBytes:])
 	return k.ID, true, err
+}
+
+// storedYounger is Reader.Younger of the state before the batch. The list of written rows usually saves the scan.
+// It lacks the documents of a partition that has arrived in this batch.
+func (a *applier) storedYounger(start, end []byte, at hlc.Timestamp) (key []byte, err error) {
+	if !a.moved && a.m.written.untouched(start, end, at) {
+		return nil, nil
+	}
+	reader, err := a.read()
+	if err != nil {
+		return nil, err
+	}
+	return reader.Younger(start, end, at)
 }
 
 // intents makes the versions that a part will write, as of ts; or says which
@@ -453,6 +462,9 @@ func (m *Machine) Verify(parts []PartitionPart, epoch placement.Epoch) (no *txn.
 				return tooOld(rg), nil
 			}
 			start, end := rangeSpan(m.group, p.Partition, rg)
+			if m.written.untouched(start, end, rg.At) {
+				continue
+			}
 			doc, err := r.Younger(start, end, rg.At)
 			if err != nil {
 				return nil, err

@@ -12,8 +12,8 @@ import (
 // log have written. By it a leader says whether something that was read has changed since
 // (Machine.Unchanged). Every replica keeps the list, so that a new leader has it too.
 //
-// Invariant: the list has every row that an entry behind from has written, and every index entry
-// with a version after floor.
+// Invariant: the list has every row that an entry behind from has written, and every index entry and
+// document of an owned partition with a version after floor.
 type writtenRows struct {
 	mu    sync.RWMutex
 	from  uint64        // guarded by mu
@@ -99,7 +99,7 @@ func (w *writtenRows) any(since uint64, fn func(key string) bool) (hit, known bo
 // maxCompared is how many rows untouched compares with a range. More would cost as much as a short scan.
 const maxCompared = 1024
 
-// untouched reports whether the list proves that no index entry of [start, end) has a version after at.
+// untouched reports whether the list proves that no row of [start, end) has a version after at.
 // Both keys have the group.
 func (w *writtenRows) untouched(start, end []byte, at hlc.Timestamp) bool {
 	w.mu.RLock()
@@ -122,7 +122,7 @@ type rowKeys struct {
 	ends  []int
 	times []hlc.Timestamp // of the versions
 
-	unlisted hlc.Timestamp // the latest version that unlist has removed
+	unlisted hlc.Timestamp // bounds the versions that are written, but not listed
 }
 
 // add takes a row's key, with the group and without its time.
