@@ -40,6 +40,13 @@ type Entry struct {
 	id        []byte // as the key has it
 }
 
+// Clone returns a copy that shares no memory with the entry.
+func (e *Entry) Clone() Entry {
+	c := *e
+	c.Key, c.Stored, c.id = bytes.Clone(e.Key), bytes.Clone(e.Stored), bytes.Clone(e.id)
+	return c
+}
+
 // ID is the document's. It is made when it is asked for: of many entries nobody asks.
 func (e *Entry) ID() string {
 	id, _ := decodeID(e.id) // DecodeEntry has tried

@@ -14,6 +14,7 @@ const (
 	testCost   = 0.05 // one test of a filter that has more than ten
 	rangeCost  = 1    // compute the range of a value of a list
 	branchCost = 2    // plan a branch of an $or
+	namedCost  = 1000 // find a document by its ID without its partition
 	decodeCost = 1    // make a document of an entry's key
 	sortCost   = 0.5  // keep one that matches among the first ones
 )
@@ -59,13 +60,19 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 				candidates *= min(1, p.Walks[i].Rows/r.docs)
 			}
 		}
-		if candidates = r.reach(candidates, r.Sort == nil || p.Ordered); p.Ordered {
+		if candidates = r.reach(candidates, r.Sort == nil || p.Ordered); p.Ordered || p.Decided && r.Count {
 			c.Keys = candidates
 		}
 		if values, ok := r.sortValues(p); ok && values*r.docs/r.match < candidates {
 			searches += values
 			c.Keys = min(c.Keys, values*(r.docs/r.match+SeekEntries))
 			candidates = values * r.docs / r.match
+		}
+		if p.EachValue {
+			s := p.Walks[0].Index.Stats
+			searches += s.distinct[0]
+			candidates = s.distinct[0] + s.entries*s.nulls(0)
+			c.Keys = candidates
 		}
 		if p.Reverse {
 			step = backCost
@@ -82,7 +89,7 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 			c.Micros = candidates * r.filter
 		}
 		c.Keys += gaps
-		c.Micros += searches*searchCost + c.Keys*step + c.Docs*lookupCost
+		c.Micros += searches*searchCost + c.Keys*step + c.Docs*lookupCost + float64(len(p.Named))*namedCost
 	}
 	if r.Sort != nil && !p.Ordered {
 		c.Micros += r.match * sortCost

@@ -33,6 +33,8 @@ type Walk struct {
 	// Inner, if not nil, narrows a walk that has all keys: behind each value of the first field, it reads only
 	// these ranges of the following fields.
 	Inner []index.Range
+	// Merged, if not 0, is how many fields precede those of the sort in an ordered plan that merges its ranges.
+	Merged int
 
 	share  float64 // of all documents, that a geospatial walk is expected to meet
 	gaps   float64 // entries outside the ranges that a dense or an inner walk reads, about
@@ -52,11 +54,15 @@ type Plan struct {
 	// every walk finds. None: all documents are looked at.
 	Walks []Walk
 	Both  bool
+	// Named are the IDs in the other branches of an $or. Their documents are candidates too.
+	Named []string
 	// Ordered: the one walk has the documents in the sort's order; Reverse, if it goes
 	// from the last entry to the first.
 	Ordered, Reverse bool
 	// Decided: every document that is found matches. Exact: it is also found once.
 	Decided, Exact bool
+	// EachValue: one document for each value of the walk's first field has all distinct values that are wanted.
+	EachValue bool
 	// counts: only the number of documents is wanted.
 	counts bool
 	// Cover, if not nil, answers from the one walk's entries alone.
@@ -102,6 +108,7 @@ type Question struct {
 
 	Documents uint64 // that a look at all of them meets
 	Prefix    bool   // they are those whose IDs begin with a prefix
+	IDRange   bool   // the filter restricts a collection scan to a range of IDs
 	// Hint is the name of the index to use, whatever others promise; empty: none.
 	Hint string
 	// Must refuses a plan that looks at all documents: the answer has no walks then.
@@ -109,6 +116,8 @@ type Question struct {
 	Explain bool
 	// Narrow forbids dense walks: a transaction depends on the keys that it reads.
 	Narrow bool
+	// Restricted: an access policy may hide a document that matches, or its fields.
+	Restricted bool
 	// Collection is the ID under which a Cache lists the plan.
 	Collection uint32
 }
@@ -122,6 +131,8 @@ const (
 	longList = 10_000
 	// manyRanges is from how many ranges on a walk may be dense.
 	manyRanges = 64
+	// maxMerged is how many ranges an ordered plan merges, as in MongoDB.
+	maxMerged = 200
 	// maxBoth is how many walks find documents together.
 	maxBoth = 3
 )
@@ -217,7 +228,9 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 	for i := range walks {
 		r.inner(walks[i])
 	}
-	if !q.Must && q.Hint == "" {
+	// Such a count reads as many entries as its limit. A scan is short only if the matches are spread evenly.
+	isBounded := q.Count && q.First > 0 && r.best.Decided
+	if !q.Must && q.Hint == "" && !isBounded {
 		r.consider(r.scan)
 	}
 	return r
@@ -269,18 +282,39 @@ func (r *reckoning) single(w *Walk) {
 	if p.Decided = p.Exact; r.decidesMultikey(w) {
 		p.Decided, p.Exact = true, len(w.Keys) == 1 && w.Keys[0].Whole || mutant.On(mutant.PlanCountsTwice)
 	}
-	if w.Narrows() || p.Cover != nil && !r.Must || r.Hint != "" {
+	if w.Narrows() || p.Cover != nil && !r.Must && !r.scansFewIDs() || r.Hint != "" {
 		r.consider(p)
 	}
-	if r.InOrder {
-		if p.Ordered, p.Reverse = p.Walks[0].sorts(r.Sort); p.Ordered {
-			if w.Dense { // a scan in sort order seeks each range
-				p.Walks = slices.Clone(p.Walks)
-				p.Walks[0].Dense, p.Walks[0].gaps = false, 0
-			}
-			r.consider(p)
-		}
+	if r.skipsElements(w) {
+		r.consider(Plan{Walks: []Walk{*w}, EachValue: true})
 	}
+	if r.InOrder {
+		r.ordered(p)
+	}
+}
+
+// ordered considers a plan with one index in sort order, if the index has that order.
+func (r *reckoning) ordered(p Plan) {
+	w := p.Walks[0]
+	if narrower, ok := r.withinBranches(&w); ok {
+		w = narrower
+	}
+	p.Ordered, p.Reverse = w.sorts(r.Sort)
+	if !p.Ordered && !r.FirstOfEach && float64(r.First) < w.Rows { // a merge pays only if it stops early
+		p.Ordered, p.Reverse = w.sortsMerged(r.Sort)
+	}
+	if p.Ordered {
+		w.Dense, w.gaps = false, 0 // a scan in sort order seeks each range
+		p.Walks = []Walk{w}
+		r.consider(p)
+	}
+}
+
+// scansFewIDs reports whether a collection scan reads only a range of IDs, or stops at the limit of a sort by _id.
+// A full index scan can do neither.
+func (r *reckoning) scansFewIDs() bool {
+	isSorted, _ := SortsByID(r.Sort)
+	return r.IDRange || isSorted && r.InOrder
 }
 
 // takes is what it costs to look up all that a walk names.

@@ -283,7 +283,7 @@ func (c *trial) check(p *Plan) (matches int) {
 		if err != nil {
 			c.t.Fatal(err)
 		}
-		if ok && !slices.ContainsFunc(got, func(e entry) bool { return e.doc == d }) {
+		if ok && !slices.ContainsFunc(got, func(e entry) bool { return e.doc == d }) && !slices.Contains(p.Named, metaOf(d).ID) {
 			c.fail(p, "document %d matches and is not found", d)
 		}
 		if !ok && p.Decided && slices.ContainsFunc(got, func(e entry) bool { return e.doc == d }) {
@@ -300,16 +300,16 @@ func (c *trial) check(p *Plan) (matches int) {
 		if p.Reverse {
 			slices.Reverse(got)
 		}
-		var last []byte
+		last := map[string][]byte{} // by the fields that a merge sets aside
 		for _, e := range got {
-			key := c.sortKey(p, e.doc)
-			if bytes.Compare(key, last) < 0 {
+			key, input := c.sortKey(p, e.doc), string(p.Walks[0].Index.Prefix(e.key, p.Walks[0].Merged))
+			if bytes.Compare(key, last[input]) < 0 {
 				c.fail(p, "an ordered plan has document %d behind others", e.doc)
 			}
 			if told := p.AppendSortKey(nil, e.key); !bytes.Equal(told, key) && !mutant.On(mutant.PlanOrderCut) {
 				c.fail(p, "the entry of document %d has the sort key %x, want %x", e.doc, told, key)
 			}
-			last = key
+			last[input] = key
 		}
 	}
 	if p.Cover != nil {

@@ -2,14 +2,15 @@ package plan
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 )
 
-// Two plans skip through an index, with a seek for each value of its leading fields. One reads the ranges of a later
-// field behind each value (Walk.Inner). The other reads the first match of each value (Question.FirstOfEach). Both
-// need whole keys, and statistics that tell the number of values.
+// These plans skip through an index, with a seek for each value of its leading fields. They read the ranges of a later
+// field behind each value (Walk.Inner), its first match (Question.FirstOfEach), or any document with it (Plan.EachValue).
+// All need whole keys, and statistics that tell the number of values.
 
 // innerMargin raises the estimate of a skip scan, so that an index that begins with the field wins a close comparison.
 const innerMargin = 1.5
@@ -42,6 +43,30 @@ func (r *reckoning) inner(w Walk) {
 	w.Rows = x.Stats.entries * min(1, innerMargin*x.Stats.share(1, some))
 	w.gaps = max(x.Stats.distinct[0], 1)
 	r.consider(Plan{Walks: []Walk{w}, Cover: r.cover(x)})
+}
+
+// skipsElements reports whether the query wants all distinct values of the first field of a multikey index.
+func (r *reckoning) skipsElements(w *Walk) bool {
+	x := w.Index
+	if r.Values == nil || r.Restricted || r.Must || r.Prefix || !r.Filter.All() {
+		return false
+	}
+	if x.Stats == nil || x.Traits != index.Many || x.Unordered() {
+		return false
+	}
+	path, ok := r.Values.Path()
+	isPlain := index.BodyPath(path) == path && !slices.ContainsFunc(strings.Split(path, "."), isPosition)
+	return ok && isPlain && x.field(path) == 0
+}
+
+// ValuePrefix returns the length of the first field in a key of a plan with EachValue. It is 0 if documents with
+// that key can have different values, as a missing field and null do.
+func (p *Plan) ValuePrefix(key []byte) int {
+	x := p.Walks[0].Index
+	if nothing := x.AppendRange(nil, 0, index.Nothing); nothing.Has(key) {
+		return 0
+	}
+	return len(x.Prefix(key, 1))
 }
 
 // sortFields is how many fields of the index reach up to the first one of the sort that the walk serves.

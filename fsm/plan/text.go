@@ -23,8 +23,13 @@ func (p *Plan) String() string {
 	for i := range p.Walks {
 		parts[i] = p.Walks[i].String()
 	}
+	if len(p.Named) > 0 {
+		parts = append(parts, "by ID")
+	}
 	text := strings.Join(parts, p.joins())
 	switch {
+	case p.EachValue:
+		text += ", one document for each value"
 	case p.Ordered && p.Reverse:
 		text += ", in sort order, backward"
 	case p.Ordered:
@@ -66,6 +71,9 @@ func (w *Walk) String() string {
 	ranges := "1 range"
 	if len(w.Keys) != 1 {
 		ranges = fmt.Sprintf("%d ranges", len(w.Keys))
+	}
+	if w.Merged > 0 {
+		ranges += ", merged"
 	}
 	if w.Dense {
 		ranges += " in one pass"

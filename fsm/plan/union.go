@@ -1,9 +1,11 @@
 package plan
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
 )
@@ -11,12 +13,14 @@ import (
 const (
 	// fewBranches is how many branches of an $or keep their own walks. With more, each index has one.
 	fewBranches = 16
+	// maxNamed bounds the IDs beside the walks of a union.
+	maxNamed = 100
 	// maxRepeated bounds the comparisons and values beside an $or, times its branches. Beyond
 	// that, only the branches narrow the walks.
 	maxRepeated = 1_000_000
 )
 
-// union plans for an $or among the comparisons: each branch is found by an index of its own.
+// union plans for an $or among the comparisons: each branch is found by an index of its own, or by its IDs.
 func (r *reckoning) union(or int) {
 	branches := r.all[or].Of
 	if r.all[or].Kind != query.AskAny || len(branches) == 0 {
@@ -38,7 +42,12 @@ func (r *reckoning) union(or int) {
 	for i := range branches {
 		walks = r.walks(walks[:0], conjunction(slices.Clip(others), &branches[i]))
 		if walks = slices.DeleteFunc(walks, func(w Walk) bool { return !w.Narrows() }); len(walks) == 0 {
-			return
+			ids := r.namedBy(&branches[i])
+			p.Named = append(p.Named, ids...)
+			if len(ids) == 0 || len(p.Named) > maxNamed {
+				return
+			}
+			continue
 		}
 		best := slices.MinFunc(walks, func(a, b Walk) int { return cmp.Compare(a.takes(), b.takes()) })
 		if keys += len(best.Keys); keys > maxList {
@@ -52,7 +61,78 @@ func (r *reckoning) union(or int) {
 	if len(p.Walks) > fewBranches {
 		p.Walks = r.byIndex(p.Walks)
 	}
-	r.consider(p)
+	if len(p.Walks) > 0 {
+		r.consider(p)
+	}
+}
+
+// namedKinds are those of the values that equal only the _id of the document with their ID.
+var namedKinds = []doc.Kind{doc.KindInt, doc.KindFloat, doc.KindString, doc.KindObjectID, doc.KindBinary}
+
+// namedBy returns the IDs of all documents that can match a branch, or nil.
+func (r *reckoning) namedBy(branch *query.Ask) (ids []string) {
+	all := conjunction(nil, branch)
+	i := slices.IndexFunc(all, func(a query.Ask) bool {
+		return a.Path == doc.FieldID && (a.Kind == query.AskEqual || a.Kind == query.AskIn) && len(a.In) <= maxNamed
+	})
+	if i < 0 || r.Filter.Order() != nil {
+		return nil
+	}
+	for _, v := range all[i].In {
+		id, err := doc.IDOf(v)
+		if err != nil || id == "" || !slices.Contains(namedKinds, v.Kind()) {
+			return nil
+		}
+		ids = append(ids, id)
+	}
+	return ids
+}
+
+// withinBranches narrows a walk to the keys that the branches of an $or admit. Unlike a union, the result keeps the
+// order of the index. Keyset pagination has such a filter: a > x, or a = x and b > y.
+func (r *reckoning) withinBranches(w *Walk) (best Walk, found bool) {
+	if r.Sort == nil || !w.Index.Sorted() || !w.Index.whole() || len(w.Keys) > manyRanges || len(r.all) > fewBranches {
+		return best, false
+	}
+	for i := range r.all {
+		if or := &r.all[i]; or.Kind != query.AskAny || len(or.Of) > fewBranches {
+			continue
+		}
+		joined, ok := r.joinBranches(w.Index, i)
+		if ok && joined.Bound >= w.Bound && (!found || joined.Rows < best.Rows) {
+			best, found = joined, true
+		}
+	}
+	best.Rows = min(best.Rows, w.Rows)
+	return best, found
+}
+
+// joinBranches returns one walk for all branches of an $or, if each of them bounds the index.
+func (r *reckoning) joinBranches(x *Index, or int) (joined Walk, ok bool) {
+	for i := range r.all[or].Of {
+		all := conjunction(slices.Clip(r.all), &r.all[or].Of[i])
+		w, ok := walk(x, all)
+		if !ok || w.Bound == 0 || len(joined.Keys)+len(w.Keys) > manyRanges {
+			return joined, false
+		}
+		if len(w.Keys) == 0 {
+			continue
+		}
+		if joined.Index == nil {
+			joined = Walk{Index: x, Bound: w.Bound, Fixed: w.Fixed, One: w.One, prefix: w.prefix}
+		}
+		joined.Keys = append(joined.Keys, w.Keys...)
+		joined.Rows += r.estimate(w, all).Rows
+		joined.Bound = min(joined.Bound, w.Bound)
+		joined.Fixed = min(joined.Fixed, w.Fixed)
+		joined.One = min(joined.One, w.One)
+		for !bytes.HasPrefix(w.prefix, x.Prefix(joined.prefix, joined.One)) {
+			joined.One--
+		}
+		joined.prefix = x.Prefix(joined.prefix, joined.One)
+	}
+	joined.Keys = ranges(joined.Keys).tidy()
+	return joined, joined.Index != nil
 }
 
 // sizeOf counts comparisons and their values.

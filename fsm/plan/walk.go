@@ -134,7 +134,7 @@ func (w *Walk) sorts(s *query.Sort) (ordered, reverse bool) {
 	single := func(path string) bool {
 		return slices.ContainsFunc(fields[:w.One], func(f api.IndexField) bool { return f.Path == path })
 	}
-	rest, first := fields[w.One:], true
+	rest, first := fields[max(w.One, w.Merged):], true
 	w.plain = true
 	for _, f := range by {
 		if single(f.Path) {
@@ -155,24 +155,47 @@ func (w *Walk) sorts(s *query.Sort) (ordered, reverse bool) {
 	return true, reverse
 }
 
-// Behind are the keys of an ordered plan from a sort key on, which the sort made: in the order
-// in which the plan goes through them.
-func (p *Plan) Behind(key []byte) []index.Range {
-	w := &p.Walks[0]
-	keys := slices.Clone(w.Keys)
-	if len(key) > 0 && w.plain {
-		from := index.Range{From: slices.Concat(w.prefix, key), To: index.All.To}
-		if p.Reverse {
-			turned := slices.Clone(from.From)
-			for i := len(w.prefix); i < len(turned); i++ {
-				turned[i] = ^turned[i]
-			}
-			from = index.Range{From: index.All.From, To: index.After(turned)}
+// sortsMerged is sorts for a merge of the walk's ranges, which sets aside fields with a list of values. It sets Merged.
+func (w *Walk) sortsMerged(s *query.Sort) (ordered, reverse bool) {
+	if len(w.Keys) > maxMerged {
+		return false, false
+	}
+	for w.Merged = w.One + 1; w.Merged <= w.Fixed; w.Merged++ {
+		if ordered, reverse = w.sorts(s); ordered {
+			return true, reverse
 		}
-		keys = ranges(keys).both(ranges{from})
+	}
+	w.Merged = 0
+	return false, false
+}
+
+// Behind are the keys of an ordered plan from a sort key on, which the sort made: in the order
+// in which the plan goes through them, unless it merges them.
+func (p *Plan) Behind(key []byte) (keys []index.Range) {
+	switch w := &p.Walks[0]; {
+	case len(key) == 0 || !w.plain:
+		keys = slices.Clone(w.Keys)
+	case w.Merged == 0:
+		keys = ranges(w.Keys).both(p.from(w.prefix, key))
+	default:
+		for _, r := range w.Keys {
+			keys = append(keys, ranges{r}.both(p.from(w.Index.Prefix(r.From, w.Merged), key))...)
+		}
 	}
 	if p.Reverse {
 		slices.Reverse(keys)
 	}
 	return keys
+}
+
+// from returns the keys that an ordered plan has left when it has reached a sort key behind a prefix.
+func (p *Plan) from(prefix, key []byte) ranges {
+	at := slices.Concat(prefix, key)
+	if !p.Reverse {
+		return ranges{{From: at, To: index.All.To}}
+	}
+	for i := len(prefix); i < len(at); i++ {
+		at[i] = ^at[i]
+	}
+	return ranges{{From: index.All.From, To: index.After(at)}}
 }

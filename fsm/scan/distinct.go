@@ -13,7 +13,11 @@ import (
 
 // skipsEntries reports whether the plan reads the keys of an index with one entry per document, for a distinct or for
 // groups that ignore duplicates. Entries that agree in the fields that the query reads add nothing to the first of them.
+// The same holds for a plan with EachValue.
 func (x *execution) skipsEntries() bool {
+	if x.EachValue {
+		return true
+	}
 	ignoresDuplicates := x.q.Values != nil || x.q.Grouping != nil && x.q.Grouping.IgnoresDuplicates()
 	if !ignoresDuplicates || x.Cover == nil || len(x.Walks) != 1 {
 		return false
@@ -33,8 +37,14 @@ func (x *execution) walkDistinct(ctx context.Context, fn func(fsm.IndexEntry) (m
 		if x.ran.Entries[0]%1024 == 0 {
 			x.err = ctx.Err()
 		}
-		told := x.ran.Told
+		told, fetched := x.ran.Told, x.ran.Docs
 		more = x.err == nil && fn(e)
+		if x.EachValue {
+			if x.ran.Docs > fetched { // otherwise a write of the transaction replaces the document
+				skip = x.ValuePrefix(e.Key)
+			}
+			return skip, more
+		}
 		// The key does not tell a missing field from null, so those documents are fetched one by one.
 		if x.ran.Told > told || mutant.On(mutant.DistinctSkipsNull) {
 			skip = x.Cover.Deciding(e.Key)
@@ -48,6 +58,29 @@ func (x *execution) walkDistinct(ctx context.Context, fn func(fsm.IndexEntry) (m
 	}
 	return nil
 }
+
+// countMultikey counts the documents of an index scan whose entries all match, but may name a document repeatedly.
+// If their IDs are too many for memory, it starts over in ID order.
+func (x *execution) countMultikey(ctx context.Context) error {
+	ids, size := map[string]struct{}{}, 0
+	err := x.walk(ctx, 0, func(e fsm.IndexEntry) bool {
+		id := e.ID()
+		ids[id] = struct{}{}
+		x.out.Count = uint64(len(ids))
+		size += len(id) + setEntryBytes
+		return size <= MaxAggregated && x.withinBudget()
+	})
+	if size <= MaxAggregated || err != nil || x.err != nil {
+		x.ran.Named = x.out.Count
+		return err
+	}
+	x.wasted, x.ran = x.spent(), plan.Ran{}
+	x.reset()
+	return x.scanByID(ctx)
+}
+
+// setEntryBytes is the memory of a string in a set, besides its bytes.
+const setEntryBytes = 40
 
 // walkInner is walk for a plan that bounds the second field of an index, but not the first. It finds each value of
 // the first field with a seek, and then reads the inner ranges behind that value.

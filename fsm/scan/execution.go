@@ -3,6 +3,7 @@ package scan
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"math/bits"
 	"slices"
@@ -137,17 +138,29 @@ func (x *execution) run(ctx context.Context) (err error) {
 		x.out.Count, _, err = x.storage.Count(0)
 	case q.After == "" && q.Want == api.WantCount && x.Exact && len(x.Walks) == 1 && len(q.Except) == 0:
 		err = x.walk(ctx, 0, func(fsm.IndexEntry) bool { x.out.Count++; return x.withinBudget() })
+	case q.After == "" && q.Want == api.WantCount && x.Decided && len(x.Walks) == 1 && len(q.Except) == 0:
+		err = x.countMultikey(ctx)
 	case q.After == "" && x.Cover != nil && q.anyOrder() && x.Walks[0].Index.Traits&(index.Many|index.Wild) == 0:
+		err = x.scanEntries(ctx)
+	case q.After == "" && x.EachValue:
 		err = x.scanEntries(ctx)
 	case q.After == "" && x.Ordered:
 		err = x.scanSorted(ctx)
+	case !indexed && x.prefersIDOrder():
+		err = x.scanByID(ctx)
 	case !indexed && q.Keys == nil && (q.anyOrder() || x.sortsAll()) && (len(q.In.Partitions) > 1 || q.Inside != "" || x.inColumns):
 		err = x.scanPartitions(ctx)
 	default:
 		err = x.scanByID(ctx)
 	}
+	if errors.Is(x.err, errCounted) {
+		x.err, x.out.More = nil, false
+	}
 	return cmp.Or(x.err, err, ctx.Err())
 }
+
+// errCounted stops the source of a count that has reached its limit.
+var errCounted = errors.New("scan: the count has reached its limit")
 
 // useScanCache announces a large read, and reports whether the source may continue.
 func (x *execution) useScanCache() bool {
@@ -180,8 +193,12 @@ func (x *execution) push(ctx context.Context, d *api.Document) bool {
 	return x.err == nil
 }
 
-// withinBudget reports whether the source may continue under Access.Budget, or as a probe or a trial.
+// withinBudget reports whether the source may continue under Access.Budget and the limit of a count, or as a probe
+// or a trial.
 func (x *execution) withinBudget() bool {
+	if x.q.countsFirst() && x.err == nil && x.out.Count >= uint64(x.q.First) {
+		x.err = errCounted
+	}
 	if x.limit > 0 && x.err == nil && x.work() > x.limit {
 		x.err = errOverLimit
 	}
@@ -223,7 +240,7 @@ func (x *execution) choosePlan() error {
 	}
 	// The column cache replaces a plan that reads all documents, or all entries of a complete index.
 	all := len(x.Walks) == 0 || len(x.Walks) == 1 && !x.Walks[0].Narrows()
-	if x.forced || !all || a.PlanOnly || x.skipsEntries() {
+	if x.forced || !all || a.PlanOnly || x.skipsEntries() || x.prefersIDOrder() {
 		return nil
 	}
 	var err error
@@ -300,6 +317,10 @@ func (x *execution) question(docs uint64) plan.Question {
 		}
 		p.InOrder, p.FirstOfEach = !a.Unordered && q.After == "", a.FirstOfEach
 	}
+	if q.countsFirst() {
+		p.First = uint64(q.First)
+	}
+	p.IDRange, _ = q.boundsIDs()
 	p.Bare = q.aggregates() || q.NoBody || a.Bare && q.Fields != nil
 	q.restrict(&p)
 	return p
@@ -311,6 +332,9 @@ func (q *Request) countsAll() bool {
 	planned := q.Access.Explain || q.Access.Hint != "" || q.Access.RequireIndex
 	return q.Want == api.WantCount && q.Optimistic && q.At == 0 && whole && !planned && q.Filter.Raw().Len() == 0
 }
+
+// countsFirst reports whether the request is a count that may end at First documents.
+func (q *Request) countsFirst() bool { return q.Want == api.WantCount && q.First > 0 && q.Rank == nil }
 
 // inTransaction reports whether a commit will validate what the request reads.
 func (q *Request) inTransaction() bool { return q.Optimistic && q.At != 0 }
@@ -355,6 +379,9 @@ func (q *Request) shapes(filter *query.Filter) (static, lesson uint64) {
 	}
 	flags := packFlags(a.RequireIndex, a.Bare, q.NoBody, q.In.Prefix != "", a.Unordered, len(q.Past.Key) > 0, q.Rules.ConcealsFields(), a.FirstOfEach)
 	_, _ = h.Write([]byte{byte(q.Want), byte(q.In.Collection), byte(q.In.Collection >> 8), flags})
+	if q.countsFirst() {
+		_, _ = h.WriteString("limit")
+	}
 	for _, n := range a.Indexes {
 		_, _ = h.Write([]byte{byte(n), byte(n >> 8)})
 	}

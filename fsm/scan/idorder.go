@@ -1,6 +1,7 @@
 package scan
 
 import (
+	"bytes"
 	"context"
 	"slices"
 
@@ -70,19 +71,67 @@ func narrowIDs(ranges []idRange, a *query.Ask) []idRange {
 		return ranges
 	}
 	r := sortedIDs[rangeOf(id)]
-	switch n := len(id) - 1; {
-	case upper:
+	if upper {
 		r.before = id + "\x00"
-	case id[n] == 0:
-		r.after = id[:n]
-	default:
-		r.after = id[:n] + string([]byte{id[n] - 1, 0xff})
+	} else {
+		r.after = justBelow(id)
 	}
 	admitted := []idRange{r}
 	if upper && !doc.IsTypedID(id) {
 		admitted = append(admitted, emptyString)
 	}
 	return intersect(ranges, admitted)
+}
+
+// justBelow returns a string below an ID, with few or no IDs between them.
+func justBelow(id string) string {
+	n := len(id) - 1
+	if id[n] == 0 {
+		return id[:n]
+	}
+	return id[:n] + string([]byte{id[n] - 1, 0xff})
+}
+
+// seekID reads a document in whichever partition has it.
+func (x *execution) seekID(id string) (found api.Document, err error) {
+	err = x.storage.Iterate(0, justBelow(id), false, func(d api.Document) bool {
+		if d.ID == id {
+			x.ran.Docs++
+			found = d
+			found.Body = bytes.Clone(d.Body)
+		}
+		return d.ID < id
+	})
+	if err == nil && found.ID == "" {
+		err = &fsm.Error{Code: api.CodeNotFound}
+	}
+	return found, err
+}
+
+// boundsIDs reports whether the filter compares _id with a bound, and whether one is an upper bound.
+func (q *Request) boundsIDs() (bounded, above bool) {
+	if !bytes.Contains(q.Filter.Raw(), []byte(doc.FieldID)) {
+		return false, false
+	}
+	all := []idRange{{"", "\xff"}}
+	ask, _ := q.Filter.Ask()
+	ranges := narrowIDs(all, &ask)
+	if len(ranges) == 0 {
+		return true, true
+	}
+	isOpen := slices.ContainsFunc(sortedIDs[:], func(r idRange) bool { return r.before == ranges[0].before })
+	return ranges[0] != all[0] && !slices.Contains(sortedIDs[:], ranges[0]), !isOpen
+}
+
+// prefersIDOrder reports whether a collection scan reads fewer documents in ID order than partition by partition.
+// The latter has no upper bound, and as its lower bound only the ID at which an earlier request has ended.
+func (x *execution) prefersIDOrder() bool {
+	q := x.q
+	if q.Inside != "" {
+		return false
+	}
+	bounded, above := q.boundsIDs()
+	return above || bounded && q.After == "" || q.Optimistic && q.countsFirst()
 }
 
 func intersect(ranges, admitted []idRange) (both []idRange) {

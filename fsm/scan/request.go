@@ -72,7 +72,7 @@ type Request struct {
 	Keys        []fsm.ReadKey // to look up, in ID order; nil: all documents of the span
 	Except      []string      // IDs to omit, in order
 	MaxExamined int           // documents; 0: defaultExamined
-	First       int           // how many documents to return, the first in the query's order
+	First       int           // how many documents to return, the first in the query's order; a count may end there, unless it is 0
 	Past, Until Position      // exclusive bounds in the query's order; no ID: none
 	Inside      string        // in the first partition, only IDs above this one
 	Access      Access

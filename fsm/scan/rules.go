@@ -52,6 +52,7 @@ func (q *Query) conceals(paths []string, known bool) bool {
 
 // restrict keeps the planner from ordering or answering by the concealed values in an index.
 func (q *Query) restrict(p *plan.Question) {
+	p.Restricted = q.Rules != nil
 	if !q.Rules.ConcealsFields() {
 		return
 	}

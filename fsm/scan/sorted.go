@@ -72,6 +72,9 @@ func (s *sortedScan) readIndex(ctx context.Context) error {
 	if s.ties = s.HasTies(s.q.Sort); s.ties && len(past) > 0 {
 		past, s.skip = s.EntryPart(past), 0
 	}
+	if s.Walks[0].Merged > 0 {
+		return s.mergeRanges(ctx, s.Behind(past))
+	}
 	for keys := s.Behind(past); len(keys) > 0; {
 		err := s.storage.Entries(0, s.Walks[0].Index, keys[0], s.Reverse, func(e fsm.IndexEntry) bool {
 			more = s.visit(ctx, &e)

@@ -80,7 +80,7 @@ func (x *execution) scanByID(ctx context.Context) error {
 func (x *execution) needsAllCandidates() bool {
 	q := x.q
 	unlimited := q.At == 0 && q.First >= MaxKeys
-	return q.Optimistic && (q.Sort != nil || q.aggregates() || unlimited)
+	return q.Optimistic && (q.Sort != nil || q.aggregates() && !q.countsFirst() || unlimited)
 }
 
 // scanCollection examines the documents after Request.After, in ID order.
@@ -193,8 +193,8 @@ func (x *execution) scanPartitions(ctx context.Context) error {
 	})
 }
 
-// scanEntries serves a covered query from an index with one entry per document. If it has to fetch
-// too many documents, or the result grows too large, it starts over in ID order.
+// scanEntries serves a covered query from an index with one entry per document, or a plan with EachValue. If it has
+// to fetch too many documents, or the result grows too large, it starts over in ID order.
 func (x *execution) scanEntries(ctx context.Context) error {
 	fits := func() bool { return x.ran.Docs <= x.maxExamined() && x.out.Size <= MaxAggregated }
 	visit := func(e fsm.IndexEntry) bool {
@@ -203,7 +203,7 @@ func (x *execution) scanEntries(ctx context.Context) error {
 		}
 		var d api.Document
 		covered := false
-		if !x.Cover.Named() { // saves decoding the ID
+		if x.Cover != nil && !x.Cover.Named() { // saves decoding the ID
 			d.Body, covered = x.Cover.Body(e.Key, e.Stored)
 		}
 		if covered {
@@ -232,6 +232,9 @@ func (x *execution) scanEntries(ctx context.Context) error {
 	}
 	x.wasted, x.ran = x.spent(), plan.Ran{}
 	x.reset()
+	if x.EachValue && !x.forced {
+		x.useCollectionScan()
+	}
 	return x.scanByID(ctx)
 }
 
@@ -300,6 +303,7 @@ type candidate struct {
 	entry   []byte
 	stored  doc.Raw
 	matches bool // its entry has shown that it satisfies the filter
+	named   bool // by plan.Plan.Named, so its partition is not known
 }
 
 // needsNoBody reports whether a candidate matches, and only its existence or its position is wanted.
@@ -313,6 +317,9 @@ func (x *execution) keyOf(e *fsm.IndexEntry) fsm.ReadKey {
 
 // fetch builds the document from its index entry if it can, and reads it otherwise.
 func (x *execution) fetch(c *candidate) (api.Document, error) {
+	if c.named {
+		return x.seekID(c.ID)
+	}
 	if x.Cover != nil && x.Cover.Serves(c.ID) {
 		if body, ok := x.Cover.Body(c.entry, c.stored); ok {
 			x.ran.Told++
@@ -350,6 +357,11 @@ func (x *execution) candidates(ctx context.Context) (all []candidate, truncated 
 		}
 	}
 	all = make([]candidate, 0, fewDocuments)
+	for _, id := range x.Named {
+		if id > x.q.After {
+			all = append(all, candidate{ReadKey: fsm.ReadKey{ID: id}, named: true})
+		}
+	}
 	var intersection, next map[string]bool
 	for i := range x.Walks {
 		if x.Both {
