@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -163,6 +164,8 @@ type Committer struct {
 	snapshots snapshotQueues
 	owners    lockOwners
 
+	snapshotFailed atomic.Pointer[time.Time] // when one last failed in a group that this node leads; see quiet.go
+
 	txnReadCall  *router.LeaderCall[*txnRead, txnReadResponse]
 	snapshotCall *router.LeaderCall[*snapshotRequest, snapshotResponse]
 }
@@ -176,7 +179,7 @@ func NewCommitter(r *router.Router, hooks hook.Chain) *Committer {
 	c.owners.init()
 	r.Handle(api.KindGroupTxn, c.serveSteps)
 	c.txnReadCall = router.NewLeaderCall(r, api.KindGroupTxnRead, c.txnReadLocal)
-	c.snapshotCall = router.NewLeaderCall(r, api.KindGroupCut, snapshotLocal)
+	c.snapshotCall = router.NewLeaderCall(r, api.KindGroupCut, c.serveSnapshotStep)
 	return c
 }
 

@@ -282,7 +282,7 @@ func (b *backlog) ends(left int) bool {
 	return left <= moveLag || b.rounds > moveRounds
 }
 
-// awaitTarget waits until the target could go on with the partition.
+// awaitTarget waits until the target could go on with the partition, and nothing else postpones the handover.
 func (c *carrier) awaitTarget(ctx context.Context) error {
 	for begin := time.Now(); ; {
 		state, err := c.machine.MoveState(c.m.Partition)
@@ -290,9 +290,12 @@ func (c *carrier) awaitTarget(ctx context.Context) error {
 			return err
 		}
 		v := c.r.Opts.Placement.View()
-		if v.BuildsValues() {
+		switch {
+		case v.BuildsValues():
 			err = api.Refuse(api.CodeUnavailable, "a unique or global index is being built")
-		} else {
+		case c.r.commits.SnapshotsNeedQuiet():
+			err = api.Refuse(api.CodeUnavailable, "queries are waiting for a consistent snapshot")
+		default:
 			err = c.r.callMove(ctx, c.m.To, moveCheck, []fsm.Command{c.command(&fsm.Move{Finish: &fsm.MoveFinish{State: state}})})
 		}
 		if err == nil {
