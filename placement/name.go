@@ -125,6 +125,9 @@ func nearest(name string, names iter.Seq[string]) string {
 		if d := len(candidate) - len(name); d > limit || -d > limit {
 			continue
 		}
+		if leastEdits(name, candidate) > min(limit, bestDistance) {
+			continue
+		}
 		d := 1 // however many letters differ in case alone
 		if name == candidate || lower(name) != lower(candidate) {
 			d = Edits(name, candidate)
@@ -139,9 +142,30 @@ func nearest(name string, names iter.Seq[string]) string {
 	return best
 }
 
+// leastEdits is a lower bound of Edits that takes linear time. It counts the bytes of the longer string that the
+// other one lacks, whatever their order and case.
+func leastEdits(a, b string) int {
+	const caseless = 0x1f // the bits that both cases of a letter share
+	var unmatched [caseless + 1]int
+	for i := range len(a) {
+		unmatched[a[i]&caseless]++
+	}
+	edits := max(len(a), len(b))
+	for i := range len(b) {
+		if c := b[i] & caseless; unmatched[c] > 0 {
+			unmatched[c]--
+			edits--
+		}
+	}
+	return edits
+}
+
 // Edits is how many edits make b of a: the restricted Damerau-Levenshtein
 // distance (optimal string alignment), in bytes.
 func Edits(a, b string) int {
+	for a != "" && b != "" && a[0] == b[0] { // such as the name of a database
+		a, b = a[1:], b[1:]
+	}
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {
 		last[j] = j

@@ -1,13 +1,13 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
-	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -89,8 +89,11 @@ func (s *Session) Insert(ctx context.Context, o BatchOptions, collection string,
 			return out, sessionError(mongoInvalidOptions, "Transaction number %d has been used by another insert (give each write a number of its own)", b.Retry.Number)
 		case err == nil:
 			out.Inserted, out.Timestamp = out.Inserted+r.Matched, max(out.Timestamp, r.Timestamp)
+			if r.causes == nil && len(r.duplicates) > 0 {
+				r.causes = b.explainDuplicates(ctx, collection, some)
+			}
 			for _, i := range r.duplicates {
-				fail(&some[i], errIDExists)
+				fail(&some[i], cmp.Or[error](r.causes[i], errIDExists))
 			}
 			all, most = all[min(int(r.Matched)+len(r.duplicates), len(all)):], min(2*most, maxInsertDocuments)
 		case final(ctx, err), b.interrupts(ctx, err):
@@ -131,7 +134,7 @@ func firstInsertions(all []Insertion, most int) []Insertion {
 	return all
 }
 
-// insert writes documents in a transaction. With check it leaves out those whose ID exists, or, in an ordered
+// insert writes documents in a transaction. With check it leaves out the duplicates, or, in an ordered
 // batch, ends before the first of them. With an error, Matched is the number of documents before the cause.
 func (b *batch) insert(ctx context.Context, tx *session.Tx, collection string, some []Insertion, check bool) (r StatementResult, err error) {
 	if b.Tx != nil {
@@ -139,32 +142,22 @@ func (b *batch) insert(ctx context.Context, tx *session.Tx, collection string, s
 			return r, err
 		}
 	}
-	var stored []*api.Document
 	if check {
-		ids := make([]string, len(some))
-		for i := range some {
-			ids[i] = some[i].ID
-		}
-		// A user who may only write learns of an existing ID from the commit.
-		if stored, err = tx.GetMany(ctx, collection, ids); unlessMissing(err) != nil && router.CodeOf(err) != api.CodeNotAllowed {
+		if r.causes, err = b.findDuplicates(ctx, tx, collection, some); err != nil {
 			return r, err
 		}
 	}
 	items := make([]api.WriteItem, 0, len(some))
-	seen := map[string]bool{}
 	for i, in := range some {
-		if stored != nil && stored[i] != nil || seen[in.ID] {
+		if check && r.causes[i] != nil {
 			if i == 0 && (len(some) == 1 || b.Ordered) {
-				return r, errIDExists
+				return r, r.causes[i]
 			}
 			if b.Ordered {
 				break
 			}
 			r.duplicates = append(r.duplicates, i)
 			continue
-		}
-		if check {
-			seen[in.ID] = true
 		}
 		items = append(items, api.WriteItem{Op: api.OpInsert, ID: in.ID, Body: in.Body})
 	}

@@ -151,6 +151,7 @@ func (c *Cursor) open(ctx context.Context) error {
 func (c *Cursor) openPipeline(ctx context.Context) error {
 	q := &c.query
 	env := c.env(ctx, q.Foreign, q.Name)
+	env.IsStored = func(collection string) bool { return c.views[collection] == nil }
 	if q.Explain {
 		c.trace = &pipeline.Trace{}
 		env.Trace = c.trace
@@ -240,30 +241,12 @@ func (c *Cursor) count(ctx context.Context, uses *[]api.IndexUse) (doc.Raw, erro
 		size, err := c.session.Size(ctx, req.Collection)
 		return c.counted(size.Count), err
 	}
-	if n := c.query.Limit; n > 0 && n <= maxCountedByFind && c.query.Skip <= maxCountedByFind && len(req.Rank) == 0 && !req.Explain {
-		return c.countFirst(ctx, req, c.query.Skip+n)
-	}
+	req.Limit = pipeline.CountLimit(&req, c.query.Skip, c.query.Limit)
 	page, err := c.snapshot.Read(ctx, req, uses)
 	if err != nil {
 		return nil, err
 	}
 	return c.counted(page.Count), nil
-}
-
-// maxCountedByFind bounds the limit and the skip of a count that ends at its limit, as one that tests for existence.
-const maxCountedByFind = 100
-
-// countFirst counts the documents that a find of some IDs returns.
-func (c *Cursor) countFirst(ctx context.Context, req api.FindRequest, limit uint64) (doc.Raw, error) {
-	req.Want, req.Limit, req.Bare = api.WantDocuments, limit, true
-	req.Fields = doc.AppendInt(doc.AppendString(doc.AppendMapHead(nil, 1), doc.FieldID), 1)
-	found := c.snapshot.Scan(req, nil)
-	defer found.Close()
-	for n := uint64(0); ; n++ {
-		if d, err := found.Next(ctx); d == nil {
-			return c.counted(n), err
-		}
-	}
 }
 
 // Size returns the documents and bytes of a collection, which the shard groups keep count of. Both are 0

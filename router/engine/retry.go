@@ -138,7 +138,7 @@ func (b *batch) commit(ctx context.Context, collection string, record *sessionRe
 		next.results = append(slices.Clip(next.results), r.encode(index, b.s.e.isVault(collection)))
 		return next.write(ctx, tx, first, b.s.e.Opts.Clock.Now())
 	}
-	options := session.Options{Timeout: statementTimeout, Born: b.born}
+	options := session.Options{Timeout: statementTimeout, Born: b.born, BlindInserts: how == optimistic}
 	err = session.Transact(ctx, runner, options, body)
 	recordOnly = errors.Is(err, errRollback) && unchanged && record != nil
 	if recordOnly {

@@ -77,8 +77,8 @@ func (s *sortedFind) sortHere(ctx context.Context) (doc.Raw, error) {
 	if rest.Skip += s.returned; rest.Limit > 0 {
 		rest.Limit -= s.returned
 	}
-	// The shards do a $sort that follows the first $match. A second one keeps it here.
-	stages := slices.Insert(stagesOf(&rest), 1, pipeline.Stage("$match", doc.EmptyMap()))
+	// The shards do a $sort that follows the first $match. A $skip between them keeps it here.
+	stages := slices.Insert(stagesOf(&rest), 1, pipeline.Stage("$skip", doc.AppendInt(nil, 0)))
 	p, err := pipeline.Parse(pipeline.Array(stages), c.env(ctx, rest.Foreign, nil), rest.Collection)
 	if err != nil {
 		return nil, err

@@ -47,7 +47,8 @@ type StatementResult struct {
 	Timestamp         hlc.Timestamp // of the last commit; 0: nothing was written, or not committed yet
 	Err               error         // why it failed; a Multi statement may have committed some documents
 
-	duplicates []int      // of an unordered insert: the documents whose ID exists
+	duplicates []int      // of an unordered insert: the documents whose ID or unique value exists
+	causes     []error    // why each document of an insert is a duplicate, or nil; not recorded
 	rejected   *api.Error // of an unordered insert: why its only document failed
 	byGet      bool       // its document was read in the transaction, and only a commit validates that
 }

@@ -135,6 +135,9 @@ func (tx *Tx) readUniqueLocked(ctx context.Context) error {
 				onlyInserts = onlyInserts && !slices.ContainsFunc(p.items, func(w api.WriteItem) bool { return w.Op != api.OpInsert })
 			}
 		}
+		if onlyInserts && tx.opts.BlindInserts {
+			continue
+		}
 		// An insert releases no value, so it works without the read permission.
 		if err := tx.readLocked(ctx, c, ids); err != nil && !(onlyInserts && codeOf(tx.backend, err) == api.CodeNotAllowed) {
 			return err

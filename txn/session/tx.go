@@ -45,6 +45,9 @@ type Options struct {
 	Label string
 	// CheckUnique reports a duplicate unique value at the write, which fails the transaction.
 	CheckUnique bool
+	// BlindInserts saves the read before an insert into a collection with unique values. If both the ID and a
+	// value are taken, the commit may then report either.
+	BlindInserts bool
 	// Pin is the collection of an operation that takes several transactions.
 	Pin Pin
 }

@@ -33,6 +33,11 @@ var (
 	errConflict = errors.New("exec: the optimistic read failed validation")
 )
 
+// missingError says that the current catalog lacks the collection. A snapshot would only read the catalog again.
+type missingError struct{ cause *api.Error }
+
+func (e missingError) Error() string { return e.cause.Error() }
+
 // chooseConsistency is the cheapest protocol that the request allows. Whether its plan is small
 // enough for an optimistic one shows only while it runs.
 func chooseConsistency(q *api.FindRequest) consistency {
@@ -60,6 +65,9 @@ func (r *Executor) Find(ctx context.Context, caller *auth.Principal, req *api.Fi
 	}
 	for mode := chooseConsistency(req); mode != snapshot; {
 		page, err := r.findOptimistic(ctx, caller, lookups, req, mode, start) // too short to be listed as running
+		if missing, ok := errors.AsType[missingError](err); ok {
+			return nil, missing.cause
+		}
 		if err != nil {
 			break
 		}

@@ -224,7 +224,7 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 	switch q.Want {
 	case api.WantCount:
 		n, _ := doc.Raw(batch.Docs[0].Body).Int()
-		page.Count = uint64(n)
+		page.Count = min(uint64(n), cmp.Or(q.Limit, uint64(n)))
 	case api.WantDistinct, api.WantGroups, api.WantParts:
 		size := 0
 		for i := range batch.Docs {

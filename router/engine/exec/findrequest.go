@@ -25,8 +25,8 @@ func (f *findExecution) checkParts() *api.Error {
 	switch {
 	case q.Want > api.WantParts:
 		return api.Refuse(api.CodeUnsupported, "%s: this server does not know what is wanted (%d) of the documents (upgrade it)", subj, q.Want)
-	case (q.Want == api.WantCount || q.Want == api.WantDistinct || q.Want == api.WantGroups) && (q.Skip != 0 || q.Limit != 0 || len(q.Cursor) != 0 || len(q.Sort) != 0 || len(q.Fields) != 0):
-		return api.Refuse(api.CodeBadRequest, "%s: a count, groups and a list of distinct values have neither sort, projection, skip, limit nor cursor (leave them out)", subj)
+	case (q.Want == api.WantCount || q.Want == api.WantDistinct || q.Want == api.WantGroups) && (q.Skip != 0 || q.Limit != 0 && q.Want != api.WantCount || len(q.Cursor) != 0 || len(q.Sort) != 0 || len(q.Fields) != 0):
+		return api.Refuse(api.CodeBadRequest, "%s: a count, groups and a list of distinct values have neither sort, projection, skip nor cursor, and only a count has a limit (leave them out)", subj)
 	case (q.Want == api.WantDistinct) != (q.Field != ""):
 		return api.Refuse(api.CodeBadRequest, "%s: a list of distinct values, and nothing else, is of a field", subj)
 	case q.Want == api.WantParts && (q.Skip != 0 || q.Limit != 0 || len(q.Sort) != 0 || len(q.Fields) != 0 || len(q.Own) != 0):

@@ -52,6 +52,10 @@ func (f *findExecution) gather(ctx context.Context, template scan.Request, all *
 	q := &template
 	q.Want, q.Past, q.First, q.MaxExamined, q.Access = f.want.Want, f.past, all.First, f.r.Opts.FindDocs, f.access
 	q.At, q.In.Prefix = f.from.time, f.req.Prefix
+	countsFirst := q.Want == api.WantCount && q.Rank == nil && f.want.Limit > 0 && f.want.Limit <= scan.MaxFirst
+	if countsFirst {
+		q.First = int(f.want.Limit)
+	}
 	if q.Want == api.WantParts {
 		q.Want = api.WantGroups
 	}
@@ -77,7 +81,8 @@ func (f *findExecution) gather(ctx context.Context, template scan.Request, all *
 		open = slices.DeleteFunc(open, func(c *shardCursor) bool {
 			passed := q.Sort == nil && all.Full() && c.after >= all.Last().ID
 			all.Truncated = all.Truncated || passed && !c.done
-			return c.done || passed
+			counted := countsFirst && c.result != nil && all.Count >= f.want.Limit
+			return c.done || passed || counted
 		})
 		if len(open) == 0 {
 			return nil

@@ -59,7 +59,11 @@ func (r *Executor) findOptimistic(
 	ctx, cancel := beforeDeadline(ctx, limit)
 	defer cancel()
 	f := r.newFind(caller, lookups, req, start)
-	if e := f.prepare(ctx, mode == validated); e != nil || len(f.ids) > optimisticDocs {
+	e := f.prepare(ctx, mode == validated)
+	if e != nil && e.Code == api.CodeCollectionNotFound && f.coll == nil && readSetOf(ctx) == nil {
+		return nil, missingError{e}
+	}
+	if e != nil || len(f.ids) > optimisticDocs {
 		return nil, errTooLarge
 	}
 	if mode == validatedAtCommit && f.rules.LimitsReads() && ctx.Value(forClientKey{}) != nil {

@@ -142,10 +142,12 @@ func hasBuilt(v *placement.View, x *placement.Index) bool {
 }
 
 // isOrdered reports whether the entries are in the order of a find that wants only its first documents.
-func (t *target) isOrdered() bool { return t.lookup != nil && t.lookup.Ordered && t.f.want.Limit > 0 }
+func (t *target) isOrdered() bool { return t.lookup != nil && t.lookup.Ordered && t.wantsFirst() }
 
 // isByID reports whether the find wants the first documents in the order of their IDs.
-func (t *target) isByID() bool { return t.f.query.Sort == nil && t.f.want.Limit > 0 }
+func (t *target) isByID() bool { return t.f.query.Sort == nil && t.wantsFirst() }
+
+func (t *target) wantsFirst() bool { return t.f.want.Limit > 0 && t.f.want.Want != api.WantCount }
 
 // isCount reports whether the find is a count that needs no documents. A commit validates more than the entries.
 func (t *target) isCount() bool {
@@ -188,7 +190,9 @@ func (t *target) attempt(ctx context.Context, n int) (batch Batch, err error) {
 	if err != nil {
 		return batch, err
 	}
-	if t.isCount() && len(found.apart)+len(found.unread) == 0 {
+	isComplete := len(found.apart)+len(found.unread) == 0
+	isAtLimit := f.want.Limit > 0 && uint64(len(found.entries)) >= f.want.Limit
+	if t.isCount() && (isComplete || isAtLimit) {
 		batch.appendBodies(doc.AppendInt(nil, int64(len(found.entries))))
 		return batch, nil
 	}

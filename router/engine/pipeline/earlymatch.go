@@ -16,6 +16,10 @@ func matchedEarly(steps []doc.Raw) []doc.Raw {
 	var out []doc.Raw
 	changed := false
 	for i, step := range steps {
+		if i > 0 && stageName(step) == "$match" && stageSpec(step).Len() == 0 { // it would keep later stages from the shards
+			changed = true
+			continue
+		}
 		names, movable := filteredNames(step)
 		at := len(out)
 		for movable && i < maxReordered && at > 0 && keeps(out[at-1], names) {

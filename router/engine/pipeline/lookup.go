@@ -116,7 +116,10 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 		}
 	}
 	return func(env *Env, from Source) Source {
-		return &joined{of: j, env: env, from: from, alone: j.alone, input: stageMemory{env: env}, output: stageMemory{env: env}, table: table{memory: stageMemory{env: env}}}
+		return &joined{
+			of: j, env: env, from: from, alone: j.alone, small: p.firstBatches(),
+			input: stageMemory{env: env}, output: stageMemory{env: env}, table: table{memory: stageMemory{env: env}},
+		}
 	}, nil
 }
 
@@ -220,6 +223,7 @@ type joined struct {
 	ready, waiting []doc.Raw
 	ended          bool
 	turns          int
+	small          []int                              // the sizes of the next batches, before they are full ones
 	alone          int                                // documents that are left to run the pipeline with a query of their own
 	costs          struct{ batch, all time.Duration } // of looking up one batch, and of the whole collection
 	table          table
@@ -507,7 +511,11 @@ func (j *joining) equal(values []doc.Raw) doc.Raw {
 
 // gather reads a batch.
 func (j *joined) gather(ctx context.Context) error {
-	for size := 0; len(j.waiting) < batch && size < batchBytes; {
+	most := batch
+	if len(j.small) > 0 {
+		most, j.small = j.small[0], j.small[1:]
+	}
+	for size := 0; len(j.waiting) < most && size < batchBytes; {
 		d, err := j.from.Next(ctx)
 		if err != nil {
 			return err
@@ -578,7 +586,9 @@ func (j *joined) look(ctx context.Context, wants [][]doc.Raw) error {
 		j.table.clear() // no query would be saved
 		return nil
 	}
-	j.turns++
+	if len(j.small) == 0 { // the small batches count as one
+		j.turns++
+	}
 	if j.turns == 2 {
 		var err error
 		some := values[:min(maxWanted, len(values))]

@@ -29,7 +29,7 @@ type Source interface {
 type Store interface {
 	// Find gives the documents that match. A collection that does not exist has none.
 	Find(collection string, ask Ask) Source
-	// Count counts those that match the filter.
+	// Count counts those that match the filter. It may stop at the sum of Skip and Limit.
 	Count(ctx context.Context, collection string, ask Ask) (uint64, error)
 	// Group gives the documents that a $group makes of those that match the filter. false:
 	// there are too many groups.
@@ -82,6 +82,8 @@ type Env struct {
 	Collection func(db, name string) (string, error)
 	// Rereads is called for a stage that reads the pipeline's own collection several times; may be nil.
 	Rereads func()
+	// IsStored reports whether a name is not a view's, so that equal reads have equal results. It needs Rereads, or is nil.
+	IsStored func(collection string) bool
 
 	account *memory.Account // set by Parse
 }
@@ -99,6 +101,7 @@ type Pipeline struct {
 	ask         Ask
 	count       func(n uint64) doc.Raw // makes a document of the number of documents
 	group       *query.Grouping
+	lateLimit   int64 // see latelimit.go; 0: there is none
 
 	metaNames   []string // the $meta values that the documents have after the stages so far
 	hasMeta     bool     // documents may carry some from elsewhere than the store
@@ -220,8 +223,11 @@ func Parse(steps doc.Raw, env *Env, collection string) (*Pipeline, error) {
 		}
 	}
 	if rewritten {
-		return parse(array(all), env, collection, nil, onTop)
+		if p, err = parse(array(all), env, collection, nil, onTop); err != nil {
+			return nil, err
+		}
 	}
+	p.planLateLimit(all)
 	return p, nil
 }
 
@@ -378,6 +384,8 @@ func (p *Pipeline) open(t *Trace) Source {
 		from = &storeGroups{p: p, ask: ask, trace: first}
 	case p.collection == "":
 		from = listOf(nil)
+	case p.lateLimit > 0:
+		from = p.headFirst(ask, first)
 	case ask.Sort != nil && (ask.Limit == 0 || ask.Limit > pageSize):
 		from = p.inOrder(ask, first)
 	default:

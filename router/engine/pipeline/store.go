@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -180,11 +181,20 @@ func shownFields(names []string) doc.Raw {
 func (s Collections) Count(ctx context.Context, collection string, ask Ask) (uint64, error) {
 	req := s.request(collection, &ask)
 	req.Want = api.WantCount
+	req.Limit = CountLimit(&req, uint64(ask.Skip), uint64(ask.Limit))
 	page, err := s.Read(ctx, req, ask.Uses)
 	if err != nil {
 		return 0, err
 	}
 	return page.Count, nil
+}
+
+// CountLimit returns the Limit of a count to whose result the caller applies a skip and a limit.
+func CountLimit(req *api.FindRequest, skip, limit uint64) uint64 {
+	if limit == 0 || len(req.Rank) > 0 || max(skip, limit) > math.MaxUint32 {
+		return 0
+	}
+	return skip + limit
 }
 
 // Group implements Store.

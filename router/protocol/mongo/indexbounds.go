@@ -252,7 +252,7 @@ func (k *keyedFind) compare(a, b []doc.Raw) int {
 }
 
 // keysOf returns the keys of a document in the order of the index.
-func (k *keyedFind) keysOf(id string, body, whole doc.Raw) (all [][]doc.Raw, err error) {
+func (k *keyedFind) keysOf(whole doc.Raw) (all [][]doc.Raw, err error) {
 	if len(k.paths) == 0 {
 		return [][]doc.Raw{nil}, nil
 	} else if k.index == nil {
@@ -264,6 +264,10 @@ func (k *keyedFind) keysOf(id string, body, whole doc.Raw) (all [][]doc.Raw, err
 	if all != nil {
 		slices.SortStableFunc(all, k.compare)
 		return all, nil
+	}
+	id, body, err := doc.SplitForeign(whole)
+	if err != nil {
+		return nil, err
 	}
 	var encoded keys.Keys
 	if !k.index.Values(&encoded, id, body) {
@@ -327,11 +331,7 @@ func (k *keyedFind) Next(ctx context.Context) (doc.Raw, error) {
 		if whole == nil || err != nil {
 			return nil, err
 		}
-		id, body, err := doc.SplitForeign(whole)
-		if err != nil {
-			return nil, err
-		}
-		all, err := k.keysOf(id, body, whole)
+		all, err := k.keysOf(whole)
 		if err != nil || k.inOrder && k.max != nil && len(all) > 0 && k.compare(all[0], k.max) >= 0 {
 			return nil, err
 		}
@@ -345,23 +345,27 @@ func (k *keyedFind) Next(ctx context.Context) (doc.Raw, error) {
 			continue
 		}
 		k.left--
-		return k.show(ctx, all, whole, body, doc.Meta{ID: id})
+		return k.show(ctx, all, whole)
 	}
 	return nil, nil
 }
 
-func (k *keyedFind) show(ctx context.Context, all [][]doc.Raw, whole, body doc.Raw, meta doc.Meta) (_ doc.Raw, err error) {
+func (k *keyedFind) show(ctx context.Context, all [][]doc.Raw, whole doc.Raw) (doc.Raw, error) {
 	if k.returnKey {
-		shown := doc.Ordered{}
+		shown := doc.AppendMapHead(make(doc.Raw, 0, 64), len(k.paths))
 		for i, v := range all[max(slices.IndexFunc(all, k.satisfies), 0)] {
-			shown = append(shown, doc.E{Name: k.paths[i], Value: v})
+			shown = append(doc.AppendString(shown, k.paths[i]), v...)
 		}
-		return doc.Form2.Marshal(shown)
+		return shown, nil
 	}
 	if k.projection == nil {
 		return whole, nil
 	}
-	position := -1
+	id, body, err := doc.SplitForeign(whole)
+	if err != nil {
+		return nil, err
+	}
+	meta, position := doc.Meta{ID: id}, -1
 	if k.projection.Positional() {
 		if _, position, err = k.filter.MatchContext(ctx, body, meta); err != nil {
 			return nil, err
