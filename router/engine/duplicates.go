@@ -6,10 +6,15 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/txn/session"
 )
+
+// errWasDuplicate stands for a cause that a retry cannot find. A client could take errIDExists to mean that its
+// document is stored.
+var errWasDuplicate = api.Refuse(api.CodeDuplicateValue, "an earlier attempt found a duplicate key, and did not insert the document")
 
 // findDuplicates returns an error for each document whose ID or unique value belongs to a stored document, or to an
 // earlier one without an error. It may miss some, which the commit then rejects.
@@ -56,7 +61,11 @@ func (b *batch) findDuplicates(ctx context.Context, tx *session.Tx, collection s
 // A hook or an access policy may change a document, or reject it first. An interactive transaction checks its own writes.
 func (b *batch) uniqueValuesOf(ctx context.Context, collection string, some []Insertion) map[int][]api.UniqueValue {
 	e := b.s.e
-	c, ok := e.Opts.Placement.View().Collection(collection)
+	view := e.Opts.Placement.View()
+	if view.Level < placement.Level5 { // an older node would report every recorded duplicate as one of the ID
+		return nil
+	}
+	c, ok := view.Collection(collection)
 	if !ok || b.Tx != nil || unique.SetOf(c) == nil {
 		return nil
 	}

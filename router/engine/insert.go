@@ -93,7 +93,7 @@ func (s *Session) Insert(ctx context.Context, o BatchOptions, collection string,
 				r.causes = b.explainDuplicates(ctx, collection, some)
 			}
 			for _, i := range r.duplicates {
-				fail(&some[i], cmp.Or[error](r.causes[i], errIDExists))
+				fail(&some[i], cmp.Or[error](r.causes[i], errWasDuplicate))
 			}
 			all, most = all[min(int(r.Matched)+len(r.duplicates), len(all)):], min(2*most, maxInsertDocuments)
 		case final(ctx, err), b.interrupts(ctx, err):

@@ -261,6 +261,22 @@ func TestLateLimit(t *testing.T) {
 	}
 }
 
+// The retry of an insert does not claim that a document exists which a duplicate value has kept out.
+func TestRetriedDuplicateWithoutHolder(t *testing.T) {
+	c := NewFakeCluster(t, 1, 1)
+	c.Put("n1", "c", "holder", M{"k": 0})
+	c.CreateUnique(t, "c", By("k"))
+	options := BatchOptions{Retry: &OperationID{Key: "session", Number: 1}}
+	all := []Insertion{{ID: "a", Body: Body(t, M{"k": 1})}, {Index: 1, ID: "b", Body: Body(t, M{"k": 0})}}
+	for attempt := range 2 {
+		did, err := nodeSession(c).Insert(t.Context(), options, "c", all, nil)
+		if err != nil || did.Inserted != 1 || len(did.Failures) != 1 || router.CodeOf(did.Failures[0].Err) != api.CodeDuplicateValue {
+			t.Errorf("attempt %d: %+v, %v", attempt, did, err)
+		}
+		c.Put("n1", "c", "holder", M{"k": 9})
+	}
+}
+
 // Duplicate values cost an unordered insert no transactions of their own, and a retry reports them alike.
 func TestInsertWithDuplicateValues(t *testing.T) {
 	rng := rand.New(rand.NewPCG(testutil.Seed(t), 0))
