@@ -265,6 +265,11 @@ func (k *keyedFind) keysOf(whole doc.Raw) (all [][]doc.Raw, err error) {
 		slices.SortStableFunc(all, k.compare)
 		return all, nil
 	}
+	return k.derivedKeys(whole)
+}
+
+// derivedKeys is keysOf for any document, by the rules of the index.
+func (k *keyedFind) derivedKeys(whole doc.Raw) (all [][]doc.Raw, err error) {
 	id, body, err := doc.SplitForeign(whole)
 	if err != nil {
 		return nil, err

@@ -34,8 +34,8 @@ func TestKeysBelowMax(t *testing.T) {
 		}
 		for _, text := range documents {
 			d := routertest.Value(t, text)
-			want, _ := k.keysOf("id", d, routertest.Value(t, `{"a":{}}`)) // the second one has no plain keys
-			got, _ := k.keysOf("id", d, d)
+			want, _ := k.derivedKeys(d)
+			got, _ := k.keysOf(d)
 			if !slices.EqualFunc(got, want, func(a, b []doc.Raw) bool { return k.compare(a, b) == 0 }) {
 				t.Errorf("%s: the keys are %x, want %x", text, got, want)
 			}
