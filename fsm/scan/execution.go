@@ -78,6 +78,10 @@ func Run(ctx context.Context, q *Request, s Storage) (*Result, error) {
 	if q.Rank != nil {
 		return runRanked(ctx, q, s)
 	}
+	if q.countsFirst() && s.Level() < placement.Level5 { // a gateway of 0.2.0 sets First in a count without a limit
+		q = new(*q)
+		q.First = 0
+	}
 	return newExecution(q, s).execute(ctx)
 }
 

@@ -88,7 +88,7 @@ func (b *batch) uniqueValuesOf(ctx context.Context, collection string, some []In
 }
 
 // explainDuplicates is findDuplicates for a retry. A session record has the positions of the duplicates, and not
-// their causes. A cause is nil if it no longer exists, or cannot be read.
+// their causes. A cause is nil if the conflicting document is gone, or cannot be read.
 func (b *batch) explainDuplicates(ctx context.Context, collection string, some []Insertion) []error {
 	tx := b.s.Begin(session.Options{ReadOnly: true, Latest: true})
 	defer tx.Rollback(ctx)

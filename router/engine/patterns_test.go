@@ -10,7 +10,10 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/fsm/testutil"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/session"
@@ -222,6 +225,39 @@ func TestLimitedCountInTransaction(t *testing.T) {
 	}
 }
 
+// storageAtLevel reports another cluster level than the latest, which all groups of a FakeCluster have.
+type storageAtLevel struct {
+	scan.Storage
+	level placement.Level
+}
+
+func (s storageAtLevel) Level() placement.Level { return s.level }
+
+// A gateway of 0.2.0 sets First in a count without a limit, so a shard group ignores it below cluster level 5.
+func TestCountForOlderGateway(t *testing.T) {
+	for level, want := range map[placement.Level]uint64{placement.Level3: 5, placement.Level5: 2} {
+		c := NewFakeCluster(t, 1, 1)
+		for i := range 5 {
+			c.Put("n1", "c", fmt.Sprint(i), M{})
+		}
+		collection, _ := c.Places.View().Collection("c")
+		q := &scan.Request{First: 2}
+		q.Want, q.In.Collection = api.WantCount, collection.ID
+		q.Filter, _ = query.ParseFilter(nil, query.Options{})
+		for _, g := range c.Groups {
+			snapshot := g.Machine.Read(0, q.Footprint())
+			got, err := scan.Run(t.Context(), q, storageAtLevel{snapshot, level})
+			snapshot.Close()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got.Count != want {
+				t.Errorf("level %d: counted %d, want %d", level, got.Count, want)
+			}
+		}
+	}
+}
+
 // A limit after other stages requests few documents, and the others only if the stages drop too many. Both
 // requests see one instant.
 func TestLateLimit(t *testing.T) {
@@ -258,6 +294,29 @@ func TestLateLimit(t *testing.T) {
 	})
 	if fmt.Sprint(got) != `[{"m":7} {"m":8}]` {
 		t.Errorf("beside inserts: %v", got)
+	}
+}
+
+// A transaction that deletes each result of a pipeline with a late limit still gets all of them.
+func TestLateLimitBesideOwnWrites(t *testing.T) {
+	c := NewFakeCluster(t, 1, 2)
+	loadJSON(t, c, "c", 40, func(i int) string { return fmt.Sprintf(`{"n":%d}`, i) })
+	s, ctx := nodeSession(c), t.Context()
+	q := pipelineOver(t, "c", `[{"$project":{"m":"$n"}},{"$match":{"m":{"$gte":7}}},{"$limit":2}]`)
+	q.Tx = s.Begin(session.Options{})
+	cur, err := s.Query(ctx, q)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cur.Close()
+	for _, want := range []int64{7, 8} {
+		d, err := cur.Next(ctx)
+		if err != nil || intField(d, "m") != want {
+			t.Fatalf("got %s, %v; want %d", d, err, want)
+		}
+		if _, err := q.Tx.Write(ctx, "c", api.WriteItem{Op: api.OpDelete, ID: fmt.Sprintf("%04d", want)}); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

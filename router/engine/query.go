@@ -151,7 +151,8 @@ func (c *Cursor) open(ctx context.Context) error {
 func (c *Cursor) openPipeline(ctx context.Context) error {
 	q := &c.query
 	env := c.env(ctx, q.Foreign, q.Name)
-	env.IsStored = func(collection string) bool { return c.views[collection] == nil }
+	// A transaction can write between two batches of its cursor, and a view can have random results.
+	env.IsRepeatable = func(collection string) bool { return q.Tx == nil && c.views[collection] == nil }
 	if q.Explain {
 		c.trace = &pipeline.Trace{}
 		env.Trace = c.trace

@@ -28,7 +28,7 @@ var streaming = []string{
 func (p *Pipeline) planLateLimit(steps []doc.Raw) {
 	isPlain := p.start == nil && p.ask.Rank == nil && p.pushed < pushLimit && !p.Writes()
 	// The second request skips what the first has returned, so both must find the same documents.
-	isRepeatable := p.env.IsStored != nil && p.env.IsStored(p.collection) && !bytes.Contains(p.ask.Filter, []byte("$rand"))
+	isRepeatable := p.env.IsRepeatable != nil && p.env.IsRepeatable(p.collection) && !bytes.Contains(p.ask.Filter, []byte("$rand"))
 	if !isPlain || !isRepeatable {
 		return
 	}

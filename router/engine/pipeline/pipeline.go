@@ -82,8 +82,8 @@ type Env struct {
 	Collection func(db, name string) (string, error)
 	// Rereads is called for a stage that reads the pipeline's own collection several times; may be nil.
 	Rereads func()
-	// IsStored reports whether a name is not a view's, so that equal reads have equal results. It needs Rereads, or is nil.
-	IsStored func(collection string) bool
+	// IsRepeatable reports whether equal reads of a collection have equal results. It may be nil, and requires Rereads.
+	IsRepeatable func(collection string) bool
 
 	account *memory.Account // set by Parse
 }

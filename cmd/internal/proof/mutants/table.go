@@ -196,6 +196,9 @@ var (
 	cachedIDs       = catcher{ring: "unit", pkg: "fsm", run: "^TestCachedIDs$|^TestCachedIDsAfterMoves$|^TestScanAfterPartitionLeft$", seconds: 30}
 	followerVotes   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestVoteConfirms$", seconds: 30}
 	windows         = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestScanInWindows$", seconds: 30}
+	erasedRange     = catcher{ring: "unit", pkg: "fsm", run: "^TestRangeValidatedAfterErasure$", seconds: 30}
+	orderedOr       = catcher{ring: "unit", pkg: "router/engine", run: "^TestOrderedOr$", seconds: 60}
+	lateLimit       = catcher{ring: "unit", pkg: "router/engine", run: "^TestLateLimit$", seconds: 60}
 	firstOfEach     = catcher{ring: "unit", pkg: "router/engine", run: "^TestFirstOfEach$", seconds: 30}
 	smallFinds      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestSmallFind", seconds: 10}
 	columnChanges   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFollowChanges$", seconds: 10}
@@ -309,9 +312,9 @@ var table = []row{
 	{mutant.CountersUnvalidated, "an optimistic count is not validated", smallFinds, `missed an insert`, 1},
 	{mutant.DistinctSkipsNull, "after a document without the field, distinct skips those with null", smallFinds, `distinct .* differs`, 1},
 	{mutant.WindowIncomplete, "a scan keeps the matches of a window that it has given up", windows, `documents, want`, 1},
-	{mutant.ErasureUnlisted, "the list of written rows validates a range although an erasure has moved a tombstone", catcher{ring: "unit", pkg: "fsm", run: "^TestRangeValidatedAfterErasure$", seconds: 30}, `the rows say`, 1},
-	{mutant.MergeSplitsKey, "a merge of index ranges interrupts a read among the entries of one key", catcher{ring: "unit", pkg: "router/engine", run: "^TestOrderedOr$", seconds: 60}, `got .*, want`, 1},
-	{mutant.LateLimitApart, "the two requests before a late limit read at different instants", catcher{ring: "unit", pkg: "router/engine", run: "^TestLateLimit$", seconds: 60}, `beside inserts`, 1},
+	{mutant.ErasureUnlisted, "the list of written rows validates a range although an erasure has moved a tombstone", erasedRange, `the rows say`, 1},
+	{mutant.MergeSplitsKey, "a merge of index ranges interrupts a read among the entries of one key", orderedOr, `got .*, want`, 1},
+	{mutant.LateLimitApart, "the two requests before a late limit read at different instants", lateLimit, `beside inserts`, 1},
 	{mutant.FirstUnmatched, "a scan for the first match of each value skips a value after any entry", firstOfEach, `differs without`, 1},
 	{mutant.PlanOtherOrder, "an index with another collation serves comparisons of strings", otherCollation, `matches and is not found`, 1},
 	{mutant.IDsStale, "Apply does not add new documents to the cached IDs", cachedIDs, `got .*, want`, 1},
