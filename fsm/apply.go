@@ -591,15 +591,12 @@ func (a *applier) commit() error {
 			return err
 		}
 	}
-	if a.erased && !mutant.On(mutant.ErasureUnlisted) { // tombstones have got other keys
-		a.written.unlisted = max(a.written.unlisted, a.meta.clock)
-	}
 	// Before any lock is let go: see Machine.Unchanged.
 	a.m.written.add(a.meta.applied, &a.written)
 	a.m.gaps.split(&a.written)
 	a.m.ids.note(a.docs)
 	a.m.noteResident(&a.written, a.view, a.meta.clock)
-	if a.moved || a.rebound {
+	if a.moved && !(a.erased && mutant.On(mutant.ErasureUnlisted)) || a.rebound {
 		a.m.written.reset(a.meta.applied, a.view.latestVersion(a.meta.clock))
 		a.rebound = false
 	}

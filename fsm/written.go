@@ -122,7 +122,7 @@ type rowKeys struct {
 	ends  []int
 	times []hlc.Timestamp // of the versions
 
-	unlisted hlc.Timestamp // bounds the versions that are written, but not listed
+	unlisted hlc.Timestamp // the latest version that unlist has removed
 }
 
 // add takes a row's key, with the group and without its time.
