@@ -282,7 +282,7 @@ func AppendIDValue(dst []byte, id string) []byte {
 		return AppendObjectID(dst, oid)
 	case len(id) > 2 && id[1] == asWritten.classes[KindInt]:
 		var space [32]byte
-		if v, rest, ok := decodeNumberBits(space[:0], []byte(id[2:])); ok && len(rest) == 0 {
+		if v, rest, ok := decodeValidNumber(space[:0], []byte(id[2:])); ok && len(rest) == 0 {
 			return append(dst, v...)
 		}
 	}

@@ -45,7 +45,10 @@ func (it *Iter) Next() bool {
 		it.key = it.b[i : i+n : i+n]
 		i += n
 	}
-	next := skip(it.b, i)
+	next := skipScalar(it.b, i)
+	if next < 0 {
+		next = skip(it.b, i)
+	}
 	if next < 0 {
 		return it.end()
 	}

@@ -194,6 +194,21 @@ func appendDecimalNumber(dst []byte, d decimal) []byte {
 // decodeNumberBits reads what appendNumber wrote as an int where that is
 // possible, else as a float, else as a decimal.
 func decodeNumberBits(dst, key []byte) (value Raw, rest []byte, ok bool) {
+	value, rest, ok = decodeValidNumber(dst, key)
+	if !ok {
+		return nil, nil, false
+	}
+	// One form only: what it would be written as.
+	var space [40]byte
+	again := AppendOrderedKey(space[:0], value)[1:]
+	if string(again) != string(key[:len(key)-len(rest)]) {
+		return nil, nil, false
+	}
+	return value, rest, true
+}
+
+// decodeValidNumber is decodeNumberBits for a key that is known to have its canonical form.
+func decodeValidNumber(dst, key []byte) (value Raw, rest []byte, ok bool) {
 	if len(key) == 0 {
 		return nil, nil, false
 	}
@@ -245,12 +260,6 @@ func decodeNumberBits(dst, key []byte) (value Raw, rest []byte, ok bool) {
 		value = AppendFloat(dst, -f)
 	default:
 		value = AppendFloat(dst, f)
-	}
-	// One form only: what it would be written as.
-	var space [40]byte
-	again := AppendOrderedKey(space[:0], value)[1:]
-	if len(again) != len(key)-len(rest) || string(again) != string(key[:len(again)]) {
-		return nil, nil, false
 	}
 	return value, rest, true
 }

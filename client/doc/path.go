@@ -45,11 +45,14 @@ func Field(r Raw, name string) (Raw, bool) {
 			return nil, false
 		}
 		i += head + size
-		next := skip(r, i)
+		next := skipScalar(r, i)
+		if next < 0 {
+			next = skip(r, i)
+		}
 		if next < 0 {
 			return nil, false
 		}
-		if size == len(name) && string(r[i-size:i]) == name {
+		if size == len(name) && (size == 0 || r[i-size] == name[0]) && string(r[i-size:i]) == name {
 			return r[i:next:next], true
 		}
 		i = next

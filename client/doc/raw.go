@@ -292,6 +292,16 @@ var tags = func() (all [256]tagInfo) {
 	return all
 }()
 
+// skipScalar is skip for a value whose tag tells its size, and -1 for others. Unlike skip, it is inlined.
+func skipScalar(b []byte, i int) int {
+	if uint(i) < uint(len(b)) {
+		if t := &tags[b[i]]; t.size != 0 && t.children == 0 && int(t.size) <= len(b)-i {
+			return i + int(t.size)
+		}
+	}
+	return -1
+}
+
 // skip is the offset behind the value at b[i:], or -1.
 func skip(b []byte, i int) int {
 	pending := 1

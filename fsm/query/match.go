@@ -58,11 +58,16 @@ func (m *matcher) end() {
 	if cap(m.whole) > keepBuffer {
 		m.whole = nil
 	}
-	if cap(m.pairs) > keepBuffer/itemBytes {
-		m.pairs = nil
-	}
-	clear(m.pairs[:cap(m.pairs)])
 	m.eval.end()
+}
+
+// keepPairs keeps the memory of a projector for the next one.
+func (m *matcher) keepPairs(pairs []pair) {
+	if cap(pairs) > keepBuffer/itemBytes {
+		pairs = nil
+	}
+	clear(pairs)
+	m.pairs = pairs[:0]
 }
 
 // Match says whether a document matches: its body, and what the database keeps

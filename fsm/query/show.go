@@ -25,7 +25,7 @@ func (p *Projection) ShowContext(ctx context.Context, dst []byte, body doc.Raw, 
 	defer m.done()
 	m.position, m.eval.ctx = position, ctx
 	w := projector{Projection: p, m: m, e: &m.eval, pairs: m.pairs[:0]}
-	defer func() { m.pairs = w.pairs[:0] }()
+	defer func() { m.keepPairs(w.pairs[:max(w.used, len(w.pairs))]) }()
 	v := m.body
 	if !p.plain {
 		v = m.document()
@@ -57,6 +57,7 @@ type projector struct {
 	m     *matcher
 	e     *evaluator
 	pairs []pair // fields of the maps that are being made
+	used  int    // the most pairs that close has seen
 	err   error
 }
 
@@ -68,6 +69,7 @@ type pair struct {
 // close makes a map of the pairs from first on.
 func (w *projector) close(first int) doc.Raw {
 	pairs := w.pairs[first:]
+	w.used = max(w.used, len(w.pairs))
 	w.pairs = w.pairs[:first]
 	n, size := 0, headBytes
 	for _, f := range pairs {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -283,6 +284,34 @@ func TestAppendRefuses(t *testing.T) {
 	}
 }
 
+// Append reads every size of a head, and reports a document that is cut anywhere.
+func TestAppendOfAllHeads(t *testing.T) {
+	for _, n := range []int{0, 1, 15, 16, 31, 32, 255, 256, 1 << 16} {
+		fields, elements := judge.D{}, judge.A{}
+		for i := range n {
+			fields = append(fields, judge.E{Key: strconv.Itoa(i), Value: int32(i - 40)})
+			elements = append(elements, float64(i))
+		}
+		text := strings.Repeat("x", n)
+		want, err := judge.Marshal(judge.D{{Key: text, Value: text}, {Key: "map", Value: fields}, {Key: "array", Value: elements}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := Read(want)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := Append(nil, r, Options{}); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("size %d: the bytes differ, %v", n, err)
+		}
+		for end := range min(len(r), 1000) {
+			if _, err := Append(nil, r[:end], Options{}); !errors.Is(err, doc.ErrInvalid) {
+				t.Fatalf("size %d, cut at %d: %v", n, end, err)
+			}
+		}
+	}
+}
+
 // FuzzRead gives any bytes to Read.
 func FuzzRead(f *testing.F) {
 	f.Add(everyType(f))
@@ -323,5 +352,19 @@ func BenchmarkRead(b *testing.B) {
 		if dst, err = AppendRead(dst[:0], src); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+func BenchmarkAppend(b *testing.B) {
+	src, err := doc.Form2.Marshal(doc.D{
+		"customer": 4711, "status": "shipped", "total": 99.5, "paid": true, "note": strings.Repeat("lorem ipsum ", 20),
+		"items": []doc.D{{"sku": "a-17", "qty": 2, "price": 9.5}, {"sku": "b-4", "qty": 1, "tags": []any{"new", nil, 300}}},
+	})
+	var dst []byte
+	for b.Loop() {
+		if err != nil {
+			b.Fatal(err)
+		}
+		dst, err = Append(dst[:0], src, Options{})
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"math"
 	"strconv"
 
+	"github.com/tinylib/msgp/msgp"
+
 	"github.com/impossibledb/idb/client/doc"
 )
 
@@ -46,8 +48,10 @@ func Size(r doc.Raw, how Options) (int, error) {
 			} else if bytes.IndexByte(w.dst, 0) >= 0 {
 				return 0, refuse(string(w.dst), "BSON has no field names with a zero byte")
 			}
-			if _, err := w.value(walk, 0); err != nil {
-				return 0, err
+			if v := walk.Value(); v != nil {
+				if _, err := w.value(v, walk.Name(), 0); err != nil {
+					return 0, err
+				}
 			}
 			size += 2 + len(w.dst) // with the type, and the end of the name
 		}
@@ -70,77 +74,162 @@ func (w *writer) document(r doc.Raw, scopes int) error {
 	if r.Kind() != doc.KindMap || scopes > maxScopes {
 		return &doc.Error{Kind: doc.ErrInvalid, Text: "only a map can be a BSON document, not " + r.Kind().Phrase()}
 	}
-	open := make([]int, 0, 16) // where the lengths of the open documents are
-	walk := r.Walk()
-	for walk.Next() {
-		if walk.Ended() {
-			w.dst = append(w.dst, 0)
-			at := open[len(open)-1]
-			binary.LittleEndian.PutUint32(w.dst[at:], uint32(len(w.dst)-at))
-			open = open[:len(open)-1]
+	return w.container(r, scopes)
+}
+
+// The tags of msgpack that container reads itself. They are most of a document, and a doc.Walker takes twice as long.
+const (
+	tagFixMap   = 0x80 // below: small integers
+	tagFixArray = 0x90
+	tagFixStr   = 0xa0
+	tagNull     = 0xc0
+	tagFloat64  = 0xcb
+	tagArray16  = 0xdc
+	tagMap16    = 0xde
+	tagMap32    = 0xdf
+)
+
+func damaged() error { return &doc.Error{Kind: doc.ErrInvalid, Text: "the stored bytes are damaged"} }
+
+func isContainer(tag byte) bool {
+	return tag >= tagFixMap && tag < tagFixStr || tag >= tagArray16 && tag <= tagMap32
+}
+
+// openContainer is a map or an array whose elements are being written.
+type openContainer struct {
+	start       int // of its length, in the output
+	next, count int
+	isMap       bool
+}
+
+// open reads the head of a map or an array, and returns what follows it.
+func (c *openContainer) open(src []byte, start int) (rest []byte) {
+	tag := src[0]
+	*c = openContainer{start: start, count: int(tag & 0x0f), isMap: tag < tagFixArray || tag >= tagMap16}
+	if tag < tagFixStr {
+		return src[1:]
+	}
+	it := doc.Raw(src).Iter()
+	if it.End() == 0 { // damaged, so an element is missing
+		return nil
+	}
+	c.count = it.Left()
+	return src[it.End():]
+}
+
+// container appends a map with everything in it.
+func (w *writer) container(src []byte, scopes int) (err error) {
+	var in openContainer
+	outer := make([]openContainer, 0, 8)
+	src = in.open(src, len(w.dst))
+	dst := append(w.dst, 0, 0, 0, 0)
+	for {
+		if in.next == in.count {
+			dst = append(dst, 0)
+			binary.LittleEndian.PutUint32(dst[in.start:], uint32(len(dst)-in.start))
+			if len(outer) == 0 {
+				w.dst = dst
+				return nil
+			}
+			in, outer = outer[len(outer)-1], outer[:len(outer)-1]
 			continue
 		}
-		if len(open) > 0 { // not the document itself
-			at := len(w.dst)
-			if !w.name(walk) {
-				return refuse(string(walk.Name()), "BSON has no field names with a zero byte")
+		typeAt := len(dst)
+		dst = append(dst, 0)
+		var name []byte
+		if in.isMap {
+			name, src = cutString(src)
+			for _, c := range name { // names are short
+				if c == 0 {
+					return refuse(string(name), "BSON has no field names with a zero byte")
+				}
+				dst = append(dst, c)
 			}
-			t, err := w.value(walk, scopes)
+		} else {
+			dst = appendIndex(dst, in.next)
+		}
+		dst = append(dst, 0)
+		in.next++
+		if len(src) == 0 {
+			return damaged()
+		}
+		switch tag := src[0]; {
+		case tag < tagFixMap:
+			dst[typeAt] = typeInt32
+			dst, src = append(dst, tag, 0, 0, 0), src[1:]
+		case isContainer(tag):
+			outer = append(outer, in)
+			src = in.open(src, len(dst))
+			dst[typeAt] = typeArray
+			if in.isMap {
+				dst[typeAt] = typeDocument
+			}
+			dst = append(dst, 0, 0, 0, 0)
+		case tag < tagNull && int(tag-tagFixStr) < len(src):
+			end := 1 + tag - tagFixStr
+			dst[typeAt] = typeString
+			dst, src = appendText(dst, src[1:end]), src[end:]
+		case tag == tagFloat64 && len(src) > 8:
+			dst[typeAt] = typeDouble
+			dst, src = binary.LittleEndian.AppendUint64(dst, binary.BigEndian.Uint64(src[1:])), src[9:]
+		default:
+			w.dst = dst
+			src, err = w.scalar(src, name, typeAt, scopes)
 			if err != nil {
 				return err
 			}
-			w.dst[at] = t
-		}
-		if kind := walk.Kind(); kind == doc.KindMap || kind == doc.KindArray {
-			open = append(open, len(w.dst))
-			w.dst = append(w.dst, 0, 0, 0, 0)
+			dst = w.dst
 		}
 	}
-	if len(open) > 0 {
-		return &doc.Error{Kind: doc.ErrInvalid, Text: "the stored bytes are damaged"}
-	}
-	return nil
 }
 
-// name appends a byte for the type, and the name or index. It fails for a name with a zero byte.
-func (w *writer) name(walk *doc.Walker) bool {
-	dst := append(w.dst, 0)
-	switch name, index := walk.Name(), walk.Index(); {
-	case name != nil:
-		for _, c := range name { // names are short
-			if c == 0 {
-				return false
-			}
-			dst = append(dst, c)
-		}
-	case index < 10:
-		dst = append(dst, '0'+byte(index))
-	default:
-		dst = strconv.AppendInt(dst, int64(index), 10)
+// cutString returns the string at the start of src and what follows it, or nothing if there is none.
+func cutString(src []byte) (text, rest []byte) {
+	if len(src) > 0 && src[0]&^0x1f == tagFixStr && int(src[0]-tagFixStr) < len(src) {
+		end := 1 + src[0] - tagFixStr
+		return src[1:end], src[end:]
 	}
-	w.dst = append(dst, 0)
-	return true
+	text, rest, err := msgp.ReadStringZC(src)
+	if err != nil {
+		return nil, nil
+	}
+	return text, rest
+}
+
+func appendIndex(dst []byte, index int) []byte {
+	if index < 10 {
+		return append(dst, '0'+byte(index))
+	}
+	return strconv.AppendInt(dst, int64(index), 10)
+}
+
+// scalar appends the value at the start of src, sets its type, and returns what follows it.
+func (w *writer) scalar(src, name []byte, typeAt, scopes int) (rest []byte, err error) {
+	rest, err = msgp.Skip(src)
+	if err != nil {
+		return nil, damaged()
+	}
+	v := doc.Raw(src[:len(src)-len(rest)])
+	t, err := w.value(v, name, scopes)
+	w.dst[typeAt] = t
+	return rest, err
 }
 
 func refuse(name, text string) error {
 	return &doc.Error{Kind: doc.ErrForm, Path: name, Text: text}
 }
 
-// text appends a string with its length.
-func (w *writer) text(s []byte) {
-	w.dst = binary.LittleEndian.AppendUint32(w.dst, uint32(len(s)+1))
-	w.dst = append(append(w.dst, s...), 0)
+// appendText appends a string with its length.
+func appendText(dst, s []byte) []byte {
+	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(s)+1))
+	return append(append(dst, s...), 0)
 }
 
-// value appends a value and answers its type. Of a map or an array it appends
-// nothing.
-func (w *writer) value(walk *doc.Walker, scopes int) (byte, error) {
-	v := walk.Value()
-	switch walk.Kind() {
-	case doc.KindMap:
-		return typeDocument, nil
-	case doc.KindArray:
-		return typeArray, nil
+// value appends a value that is neither a map nor an array, and returns its type.
+func (w *writer) value(v doc.Raw, name []byte, scopes int) (byte, error) {
+	switch v.Kind() {
+	case doc.KindInvalid:
+		return 0, damaged()
 	case doc.KindNull:
 		return typeNull, nil
 	case doc.KindInt:
@@ -157,7 +246,7 @@ func (w *writer) value(walk *doc.Walker, scopes int) (byte, error) {
 		return typeDouble, nil
 	case doc.KindString:
 		s, _ := v.Text()
-		w.text(s)
+		w.dst = appendText(w.dst, s)
 		return typeString, nil
 	case doc.KindBool:
 		if yes, _ := v.Bool(); yes {
@@ -169,7 +258,7 @@ func (w *writer) value(walk *doc.Walker, scopes int) (byte, error) {
 	case doc.KindTime:
 		t, _ := v.Time()
 		if t.Nanosecond()%1e6 != 0 && !w.how.CutTimes {
-			return 0, refuse(string(walk.Name()), "BSON keeps timestamps to the millisecond, this one is finer")
+			return 0, refuse(string(name), "BSON keeps timestamps to the millisecond, this one is finer")
 		}
 		w.dst = binary.LittleEndian.AppendUint64(w.dst, uint64(t.UnixMilli()))
 		return typeDate, nil
@@ -219,25 +308,25 @@ func (w *writer) rare(v doc.Raw, scopes int) (byte, error) {
 		w.dst = append(append(w.dst, x.Options...), 0)
 		return typeRegex, nil
 	case doc.DBPointer:
-		w.text([]byte(x.Collection))
+		w.dst = appendText(w.dst, []byte(x.Collection))
 		w.dst = append(w.dst, x.ID[:]...)
 		return typeDBPointer, nil
 	case doc.Symbol:
-		w.text([]byte(x))
+		w.dst = appendText(w.dst, []byte(x))
 		return typeSymbol, nil
 	case doc.Code:
 		if x.Scope == nil {
-			w.text([]byte(x.Text))
+			w.dst = appendText(w.dst, []byte(x.Text))
 			return typeCode, nil
 		}
 		at := len(w.dst)
 		w.dst = append(w.dst, 0, 0, 0, 0)
-		w.text([]byte(x.Text))
+		w.dst = appendText(w.dst, []byte(x.Text))
 		if err := w.document(x.Scope, scopes+1); err != nil {
 			return 0, err
 		}
 		binary.LittleEndian.PutUint32(w.dst[at:], uint32(len(w.dst)-at))
 		return typeScopedCode, nil
 	}
-	return 0, &doc.Error{Kind: doc.ErrInvalid, Text: "the stored bytes are damaged"}
+	return 0, damaged()
 }
