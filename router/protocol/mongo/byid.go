@@ -1,11 +1,13 @@
 package mongo
 
 import (
+	"bytes"
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
@@ -18,6 +20,10 @@ func (c *call) findsID() string {
 	for _, f := range c.list[1:] {
 		switch f.name {
 		case "filter", "limit", "batchSize", "singleBatch":
+		case "projection":
+			if !onlySelects(f.value) {
+				return ""
+			}
 		case "collation":
 			return ""
 		default:
@@ -27,6 +33,17 @@ func (c *call) findsID() string {
 		}
 	}
 	return engine.OnlyID(c.get("filter"))
+}
+
+// onlySelects reports whether a projection includes or excludes fields, and does nothing else.
+func onlySelects(projection doc.Raw) bool {
+	for it := projection.Iter(); it.Next(); {
+		isFlag := it.Value().Kind() == doc.KindBool || isNumber(it.Value())
+		if !isFlag || bytes.ContainsRune(it.Key(), '$') {
+			return false
+		}
+	}
+	return true
 }
 
 // getServes reports whether a get finds what a query by ID would: not in a view, and not under a collation.
@@ -58,12 +75,22 @@ func (c *call) getByID(ctx context.Context, id string) (pipeline.Source, error) 
 	if err != nil {
 		return nil, err
 	}
+	var projection *query.Projection
+	if fields := c.get("projection"); fields.Len() > 0 {
+		projection, err = query.ParseProjection(fields, query.Options{Foreign: true})
+		if err != nil {
+			return nil, err
+		}
+	}
 	d, err := c.document(ctx, collection, id)
 	if err == nil {
 		c.engine.ObserveGet(collection, id)
 		c.s.o.Engine.Reads.CountGet(collection)
 	}
 	switch {
+	case d != nil && projection != nil:
+		shown, err := projection.ShowContext(ctx, nil, d.Body, doc.Meta{ID: id}, -1)
+		return pipeline.Single(shown), err
 	case d != nil:
 		return pipeline.Single(doc.AppendForeign(nil, id, d.Body)), nil
 	case err != nil && !noCollection(err):
