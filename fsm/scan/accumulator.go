@@ -56,6 +56,7 @@ type Accumulator struct {
 
 	Groups  *query.Groups // nil: partial groups are collected in Partial, unmerged
 	Partial []doc.Raw
+	Sunk    uint64 // documents that went to Request.Sink instead
 }
 
 // Full reports whether a document after the last one would be dropped.
@@ -150,6 +151,7 @@ func (a *Accumulator) Merge(from *Accumulator) error {
 		a.Size = a.Groups.Weight()
 	}
 	a.Count, a.Skipped = a.Count+from.Count, a.Skipped+from.Skipped
+	a.Sunk += from.Sunk
 	a.addAll(from.Matches)
 	for key, value := range from.values {
 		a.addValue([]byte(key), value)

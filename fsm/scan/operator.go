@@ -25,6 +25,8 @@ type operator interface {
 func operators(q *Request, out *Accumulator) operator {
 	var last operator
 	switch {
+	case q.Sink != nil:
+		last = sinking{q.Sink, out}
 	case q.Grouping != nil:
 		out.Groups = q.Grouping.Begin()
 		last = grouping{out}

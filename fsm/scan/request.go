@@ -85,6 +85,7 @@ type Request struct {
 	Skip int
 	// Repeats is the explained result of several groups, if this request repeats one group's part.
 	Repeats *Result
+	Sink    *Sink // takes the documents of Grouping; may be nil
 }
 
 // Access constrains the planner.

@@ -44,6 +44,7 @@ type findExecution struct {
 
 // progress is what one attempt at a find has done.
 type progress struct {
+	sunk uint64        // see WithSink
 	past scan.Position // the last document that was skipped or returned
 	more bool          // documents may follow it
 
@@ -226,6 +227,7 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 		n, _ := doc.Raw(batch.Docs[0].Body).Int()
 		page.Count = min(uint64(n), cmp.Or(q.Limit, uint64(n)))
 	case api.WantDistinct, api.WantGroups, api.WantParts:
+		page.Count = f.sunk
 		size := 0
 		for i := range batch.Docs {
 			size += len(batch.Docs[i].Body)

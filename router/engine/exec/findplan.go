@@ -20,6 +20,7 @@ const (
 	findBytes    = 8 << 20  // of one response, unless the request sets fewer
 	skipBytes    = 16 << 20 // of the positions that are skipped in one pass
 	partialBytes = 4 << 20  // of partial groups in one response, unless the request sets them
+	sunkDocs     = 100_000  // that go to a sink before a response ends, and renews the history lease
 	// maxSorted bounds the documents of a sort. Every response reads the whole collection, so a
 	// larger one would take too long.
 	maxSorted = 256 << 20
@@ -262,6 +263,13 @@ func (o *aggregate) Close() { o.done = true }
 // some partitions. The key of the find's position is the first partition that is left.
 type partialGroups struct{ f *findExecution }
 
+type sinkKey struct{}
+
+// WithSink offers a sink to a find that wants groups in parts. The Count of its page is the documents that went there.
+func WithSink(ctx context.Context, sink *scan.Sink) context.Context {
+	return context.WithValue(ctx, sinkKey{}, sink)
+}
+
 func (o *partialGroups) Next(ctx context.Context, out *Batch) error {
 	out.Reset()
 	f := o.f
@@ -275,14 +283,18 @@ func (o *partialGroups) Next(ctx context.Context, out *Batch) error {
 	defer func() { f.groups = groups }()
 	var all scan.Accumulator
 	maxBytes := int(cmp.Or(f.want.MaxBytes, partialBytes))
-	for step := uint64(1); next < end && all.Size < maxBytes; {
+	var sink *scan.Sink
+	if len(groups) == 1 { // several groups work in parallel
+		sink, _ = ctx.Value(sinkKey{}).(*scan.Sink)
+	}
+	for step := uint64(1); next < end && all.Size < maxBytes && all.Sunk < sunkDocs; {
 		to := end // a lookup by IDs is small
 		if f.ids == nil {
 			to = min(next+step, end)
 			f.groups = between(groups, placement.PartitionID(next), placement.PartitionID(to))
 		}
 		before := all
-		err := f.gather(ctx, scan.Request{Query: f.query}, &all)
+		err := f.gather(ctx, scan.Request{Query: f.query, Sink: sink}, &all)
 		if e, ok := errors.AsType[*api.Error](err); ok && e.Code == api.CodeQueryTooLarge && f.ids == nil && (to > next+1 || before.Size > 0) {
 			// The documents may be in few partitions. Read them one by one, and leave the rest for the next batch.
 			all, step = before, 1
@@ -300,6 +312,7 @@ func (o *partialGroups) Next(ctx context.Context, out *Batch) error {
 		}
 	}
 	out.appendBodies(all.Partial...)
+	f.sunk = all.Sunk
 	f.past.Key, f.more = binary.AppendUvarint(nil, next), next < end
 	return nil
 }

@@ -200,6 +200,9 @@ func (f *findExecution) readSnapshot(ctx context.Context, template *scan.Request
 			q.First = portion(missing, len(c.partitions), partitions)
 			q.MaxBytes = max(minChunk, min(q.MaxBytes, f.shareOf(all.MaxBytes)))
 		}
+		if len(open) > 1 { // a partition has moved
+			q.Sink = nil
+		}
 		if mutant.On(mutant.FindTimesDiffer) {
 			q.At = 0
 		}

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
 )
 
 func readGroup(p *parser, spec doc.Raw) (stage, error) {
@@ -81,20 +83,32 @@ func (s *storeGroups) Next(ctx context.Context) (doc.Raw, error) {
 				return nil, err
 			}
 			if parts != nil {
-				merged := groupedBy(&env, parts, p.group)
-				merged.parts, s.from = true, merged
-				first, err := merged.Next(ctx)
+				first, err := s.merge(ctx, &env, parts, true)
+				if errors.Is(err, errSinkSpoiled) {
+					s.from.Close()
+					first, err = s.merge(ctx, &env, p.env.Store.GroupParts(p.collection, s.ask, p.group.Raw()), false)
+				}
 				if !TooLarge(err) {
 					s.trace.chose("too many groups for one answer: the node that was asked merged them in parts")
 					return first, err
 				}
-				merged.Close()
+				s.from.Close()
 			}
 			s.trace.chose("too many groups for one answer: the documents were grouped by the node that was asked")
 			s.from = groupedBy(&env, p.env.Store.Find(p.collection, s.ask), p.group)
 		}
 	}
 	return s.from.Next(ctx)
+}
+
+// merge makes the merged parts the source of results, and returns the first.
+func (s *storeGroups) merge(ctx context.Context, env *Env, parts Source, withSink bool) (doc.Raw, error) {
+	merged := groupedBy(env, parts, s.p.group)
+	merged.parts, s.from = true, merged
+	if pages, ok := parts.(*partialGroups); ok && withSink {
+		pages.sink = &scan.Sink{Add: merged.addStored}
+	}
+	return merged.Next(ctx)
 }
 
 // parts are the groups in parts, for which the store looks at all documents. nil: it makes none, or
@@ -200,6 +214,14 @@ func (g *grouped) Next(ctx context.Context) (doc.Raw, error) {
 	}
 	g.at++
 	return g.groups.Result(g.at - 1), nil
+}
+
+// addStored takes a document as a shard group has it.
+func (g *grouped) addStored(ctx context.Context, body doc.Raw, meta doc.Meta) error {
+	if err := g.groups.AddContext(ctx, body, meta); err != nil {
+		return err
+	}
+	return g.overflow()
 }
 
 // overflow spills the groups if they do not fit. A single large one stays: it has to fit into memory in the end.

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/router/running"
 )
@@ -157,9 +158,9 @@ func (s Collections) Find(collection string, ask Ask) Source {
 	if ask.Limit == 0 {
 		req.MaxDocs, req.MaxBytes = pageSize, 8<<20
 	}
-	scan := s.Scan(req, ask.Uses)
-	scan.meta = ask.Meta
-	return scan
+	found := s.Scan(req, ask.Uses)
+	found.meta = ask.Meta
+	return found
 }
 
 // shownFields is a projection of fields, and of nothing else.
@@ -235,6 +236,24 @@ type partialGroups struct {
 	page     doc.Iter
 	bytes    int // of the page
 	ended    bool
+
+	sink *scan.Sink // may be nil
+	sunk uint64     // documents that the pages have reported
+}
+
+// errSinkSpoiled: a request that failed or was repeated has left documents in the sink. Start over without one.
+var errSinkSpoiled = errors.New("pipeline: the sink has documents of a discarded request")
+
+// readPage requests the next page.
+func (g *partialGroups) readPage(ctx context.Context) (*api.FindPage, error) {
+	page, err := g.snapshot.Read(exec.WithSink(ctx, g.sink), g.request, g.uses)
+	if err == nil {
+		g.sunk += page.Count
+	}
+	if g.sink != nil && g.sink.Taken != g.sunk && ctx.Err() == nil && !mutant.On(mutant.SinkRepeats) {
+		return nil, errSinkSpoiled
+	}
+	return page, err
 }
 
 func (g *partialGroups) Next(ctx context.Context) (doc.Raw, error) {
@@ -242,7 +261,7 @@ func (g *partialGroups) Next(ctx context.Context) (doc.Raw, error) {
 		if g.ended {
 			return nil, nil
 		}
-		page, err := g.snapshot.Read(ctx, g.request, g.uses)
+		page, err := g.readPage(ctx)
 		if err != nil {
 			return nil, err
 		}
