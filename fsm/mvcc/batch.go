@@ -63,6 +63,7 @@ func (b *Batch) Commit(freed uint64) error {
 	}
 	defer b.e.release()
 	rows := uint64(batchOf(b).Count())
+	b.e.pacer.noteWrite(batchOf(b).Len()+int(rows)*rowOverhead, b.e.opts.MemTableBytes)
 	b.committed = batchOf(b).Reader()
 	if err := batchOf(b).Commit(pebble.NoSync); err != nil {
 		return err

@@ -16,13 +16,18 @@ const (
 	calmInterval = 5 * time.Second
 	// calmSublevels is how deep level 0 may be. Compactions begin at 8 sublevels, and writes stop at 48.
 	calmSublevels = 12
+	// calmBurst is the share of a memory table that may fill at any speed.
+	calmBurst = 1.0 / 32
+	// rowOverhead is about how many more bytes a row takes in a memory table than in a batch.
+	rowOverhead = 40
 )
 
 // pacer decides whether flushes and compactions rest.
 type pacer struct {
 	waiters   atomic.Int32 // callers that wait for a flush or a compaction
 	lastFlush atomic.Int64 // when it began, in Unix nanoseconds
-	isCalm    atomic.Bool  // the last two flushes were calmInterval apart
+	isCalm    atomic.Bool  // the last two flushes were calmInterval apart, and writes have stayed as slow
+	written   atomic.Int64 // bytes of memory tables since the last flush began
 }
 
 // hurry ends the rests until the result is called.
@@ -33,7 +38,21 @@ func (p *pacer) hurry() (done func()) {
 
 func (p *pacer) beginFlush() {
 	now := time.Now().UnixNano()
+	p.written.Store(0)
 	p.isCalm.Store(time.Duration(now-p.lastFlush.Swap(now)) > calmInterval)
+}
+
+// noteWrite ends the rests if a memory table fills in less than calmInterval. Otherwise the tables of a bulk load would
+// pile up behind its first flush, and every lookup searches each of them.
+func (p *pacer) noteWrite(bytes, tableBytes int) {
+	if !p.isCalm.Load() {
+		return
+	}
+	filled := float64(p.written.Add(int64(bytes))) / float64(tableBytes)
+	elapsed := time.Since(time.Unix(0, p.lastFlush.Load()))
+	if filled > calmBurst+float64(elapsed)/float64(calmInterval) {
+		p.isCalm.Store(false)
+	}
 }
 
 // mayRest reports whether writes are slow enough, and nothing waits.

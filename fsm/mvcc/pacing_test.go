@@ -46,3 +46,23 @@ func TestFlushesRestWhileNothingWaits(t *testing.T) {
 		}
 	})
 }
+
+// The first flush of a bulk load follows a calm period. It must not rest until the memory tables are full.
+func TestBurstEndsTheRests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, err := OpenEngine("state", EngineOptions{FS: pvfs.NewMem()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = e.Close() }()
+		for _, pause := range []time.Duration{0, calmInterval, 0} {
+			time.Sleep(2 * calmInterval)
+			e.pacer.beginFlush()
+			time.Sleep(pause)
+			fill(t, e, 1, 1500, 1, 1000, 1)
+			if got := e.pacer.mayRest(); got != (pause > 0) {
+				t.Errorf("after 1.5 MB in %v, a flush rests: %v", pause, got)
+			}
+		}
+	})
+}
