@@ -141,7 +141,8 @@ type applier struct {
 	forked  bool // view is a copy already
 	rebound bool // the batch has changed a collection's bound
 
-	reader *mvcc.Reader // the state at the last commit; opened when needed
+	reader *mvcc.Reader        // the state at the last commit; opened when needed
+	absent map[string]struct{} // keys of documents that reader has not found for an intent
 	batch  *mvcc.Batch
 	dirtyB bool // the batch holds something
 
@@ -658,7 +659,7 @@ func (a *applier) commit() error {
 func (a *applier) close() (err error) {
 	if a.reader != nil {
 		err = a.reader.Close()
-		a.reader = nil
+		a.reader, a.absent = nil, nil
 	}
 	if a.batch != nil {
 		err = errors.Join(err, a.batch.Close())

@@ -149,16 +149,21 @@ func TestRetryAfterMany(t *testing.T) {
 }
 
 func TestCommitLooksADocumentUpOnce(t *testing.T) {
-	lookups := func(documents int) int {
+	lookups := func(documents int, exist bool) int {
 		r := newTxnRig(t)
 		var part txn.Part
 		for i := range hlc.Timestamp(11) {
 			id := fmt.Sprint(uint64(100 + i))
-			r.put(100+i, 1, id, `{"n":1}`)
+			if exist {
+				r.put(100+i, 1, id, `{"n":1}`)
+			}
 			part.Reads = append(part.Reads, txn.Read{Collection: 1, ID: id, At: 100 + i})
 			part.Writes = append(part.Writes, writes(t, id, `{"n":2}`).Writes...)
 		}
 		part.Reads, part.Writes = part.Reads[:documents], part.Writes[:documents]
+		if !exist {
+			part.Reads = nil
+		}
 		r.heads.reset()
 		r.newest.Reset()
 		commit := &Txn{ID: txnID(1), Epoch: 1, Commit: &Commit{Parts: []PartitionPart{{1, part}}}}
@@ -171,8 +176,10 @@ func TestCommitLooksADocumentUpOnce(t *testing.T) {
 		expect(t, "the commit", *result.Txn, txn.Committed, 200)
 		return int(a.reader.Keys)
 	}
-	if more := lookups(11) - lookups(1); more != 10 {
-		t.Errorf("10 more documents cost %d lookups", more)
+	for _, exist := range []bool{true, false} {
+		if more := lookups(11, exist) - lookups(1, exist); more != 10 {
+			t.Errorf("10 more documents cost %d lookups (they exist: %v)", more, exist)
+		}
 	}
 }
 

@@ -275,6 +275,7 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts
 	}
 	if !found {
 		current.Version = a.goneVersion(countKey{p, w.Collection})
+		a.noteAbsent()
 	}
 	lim := limits(w.MaxBytes, a.level())
 	was := found && !current.Deleted

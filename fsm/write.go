@@ -319,6 +319,14 @@ type prior struct {
 	body        doc.Raw // nil: it was not read
 }
 
+// noteAbsent saves a second lookup of the document at a.key, which current has not found.
+func (a *applier) noteAbsent() {
+	if a.absent == nil {
+		a.absent = map[string]struct{}{}
+	}
+	a.absent[string(a.key)] = struct{}{}
+}
+
 // install writes a version of the document at a.key, which a.key becomes the
 // key of.
 func (a *applier) install(k countKey, id string, next *mvcc.Row, was prior) error {
@@ -390,6 +398,9 @@ func (a *applier) current(op api.WriteOp, p pending, inBatch bool) (row mvcc.Row
 			a.body = row.Body[:0]
 			return row, true, len(row.Body), nil
 		}
+	}
+	if _, isAbsent := a.absent[string(a.key)]; isAbsent {
+		return row, false, 0, nil
 	}
 	reader, err := a.read()
 	if err != nil {
