@@ -27,6 +27,7 @@ part_orders() {
     need python3
     need_mongod
     MONGOD=$MONGOD scripts/compare/orders.sh
+    MONGOD=$MONGOD NODES=1 scripts/compare/orders.sh
 }
 
 # a blog with the habits of ODMs, on three nodes and on one, beside MongoDB (MONGOD)
@@ -57,6 +58,16 @@ part_suites() {
     for _ in 1 2 3; do
         rm -f "${APPS_DIR:-bin}"/suites/*/mongodb.xml
         IDB_TEST_DEFAULT_SHARDS=1 make suites
+    done
+}
+
+# the order database, and reads, writes and queries through the native protocol, beside the latest release with 8 shard groups
+part_release() {
+    need python3
+    local release workload
+    release=$(bash scripts/released.sh latest)/idb
+    for workload in native orders; do
+        RELEASE=$release PEERS="release idb" INIT_ARGS="--shards 8" WORKLOAD=$workload scripts/compare/orders.sh
     done
 }
 

@@ -10,7 +10,7 @@ W=${WORKDIR:-$P}
 if [ -z "${NOBUILD:-}" ]; then
   [ -n "${IDB:-}" ] || "$P/build.sh" idb >&2
   case ${WORKLOAD:-orders} in
-    orders) [ -n "${LOAD:-}" ] || "$P/build.sh" load >&2 ;;
+    orders | native) [ -n "${LOAD:-}" ] || "$P/build.sh" load >&2 ;;
     ycsb) "$P/build.sh" ycsb >&2 ;;
   esac
 fi

@@ -10,13 +10,14 @@ from itertools import count
 
 from pymongo.errors import PyMongoError
 
-from . import posts, report, steps, ycsb
-from .clusters import Cluster, Idb, MongoDB
+from . import native, posts, report, steps, ycsb
+from .clusters import Cluster, Idb, MongoDB, Release
 from .settings import ComparisonError, Settings, from_environment
 from .trial import Kind, Step, Trial
 
 IDLE_CORES = 0.15
-WORKLOADS = {"orders": steps.WORKLOAD, "posts": posts.WORKLOAD, "ycsb": ycsb.WORKLOAD}
+WORKLOADS = {"orders": steps.WORKLOAD, "posts": posts.WORKLOAD, "ycsb": ycsb.WORKLOAD, "native": native.WORKLOAD}
+SYSTEMS: dict[str, type[Cluster]] = {"mongodb": MongoDB, "release": Release, "idb": Idb}
 
 
 def main() -> int:
@@ -28,10 +29,12 @@ def main() -> int:
         if name not in named:
             raise ComparisonError(f"unknown step {name}: the steps are {' '.join(named)}")
     chosen = [s for s in named.values() if s.kind is Kind.LOAD or not settings.steps or s.name in settings.steps]
+    if settings.nodes == 1 and "mongodb" in settings.peers and not settings.steps:
+        chosen = [s for s in chosen if s.name != "transactions"]  # a standalone MongoDB has none
 
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # unwinds the stack, which ends the servers
     with ExitStack() as stack:
-        clusters: list[Cluster] = [(Idb if peer == "idb" else MongoDB)(settings, stack) for peer in settings.peers]
+        clusters = [SYSTEMS[peer](settings, stack) for peer in settings.peers]
         for cluster in clusters:
             cluster.start()
         results = [measure(settings, clusters, step) for step in chosen]

@@ -9,6 +9,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack
+from dataclasses import replace
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -148,13 +149,16 @@ class Idb(Cluster):
 
     def start(self) -> None:
         self._launch([port + node for port in self.PORTS for node in self.nodes], self._command)
-        nodes = ",".join(self._addresses(self.CLIENT_PORT))
+        nodes = self.client_addresses()
         self._retry(lambda: self._cli("cluster", "init", "--nodes", nodes, *self._settings.init_args))
         self.client = self._connect(self.endpoints())
         self._retry(lambda: self.client.admin.command("ping"))
 
     def endpoints(self) -> list[str]:
         return self._addresses(self.MONGO_PORT)
+
+    def client_addresses(self) -> str:
+        return ",".join(self._addresses(self.CLIENT_PORT))
 
     def save_cpu_profile(self, node: int, path: Path) -> None:
         """Profiles a node for PROFILE_SECONDS."""
@@ -189,6 +193,16 @@ class Idb(Cluster):
         done = subprocess.run([self._settings.idb, *arguments], capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise ComparisonError(done.stderr.strip())
+
+
+class Release(Idb):
+    """A cluster of an earlier build of idb."""
+
+    name = "release"
+    CLIENT_PORT, PEER_PORT, HTTP_PORT, MONGO_PORT = PORTS = (25650, 25660, 25670, 25680)
+
+    def __init__(self, settings: Settings, stack: ExitStack) -> None:
+        super().__init__(replace(settings, idb=settings.release), stack)
 
 
 def _cpu_clock(pid: int) -> int:

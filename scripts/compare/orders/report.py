@@ -10,6 +10,8 @@ MEANS: dict[int, list[tuple[str, list[Kind], float]]] = {
     1: [("steps", list(Kind), 1)],
     3: [("small reads", [Kind.SMALL_READ], 1.3), ("writes", [Kind.WRITE], 0.5)],
 }
+# The target of every figure beside an earlier build.
+RELEASE_TARGET = 1.1
 
 
 @dataclass
@@ -31,7 +33,12 @@ def table(results: list[Result], resident_mib: dict[str, list[int]], nodes: int)
     """Returns the table. It has ratios and verdicts if both systems ran."""
     systems = list(resident_mib)
     compared = len(systems) == 2
-    judged = ["idb / MongoDB", "Target", "Verdict"] if compared else []
+    peer = systems[0]
+
+    def judge(ratio: float, target: float) -> list[str]:
+        return _judge(ratio, RELEASE_TARGET if peer == "release" else target)
+
+    judged = [f"idb / {peer}", "Target", "Verdict"] if compared else []
     header = ["Step", *systems, *judged, *(f"Server CPU, {system}" for system in systems)]
     rows = [header, ["---"] * len(header)]
     ratios: list[tuple[Kind, float]] = []
@@ -42,17 +49,17 @@ def table(results: list[Result], resident_mib: dict[str, list[int]], nodes: int)
             continue
         row = [step.title, *(figure(step, result.seconds(system)) for system in systems)]
         if compared:
-            ratio = result.seconds("idb") / result.seconds("MongoDB")
-            row += _judge(ratio, step.target)
+            ratio = result.seconds("idb") / result.seconds(peer)
+            row += judge(ratio, step.target)
             ratios.append((step.kind, ratio))
         rows.append(row + [duration(result.cpu_seconds(system)) for system in systems])
     for title, kinds, target in MEANS[nodes]:
         if some := [ratio for kind, ratio in ratios if kind in kinds]:
-            rows.append([f"Geometric mean of the {len(some)} {title}", "", "", *_judge(geometric_mean(some), target)])
+            rows.append([f"Geometric mean of the {len(some)} {title}", "", "", *judge(geometric_mean(some), target)])
     row = ["Resident memory per node, at the end"]
     row += [f"{median(mib):,.0f} MiB ({min(mib):,}–{max(mib):,})" for mib in resident_mib.values()]
     if compared:
-        row += _judge(median(resident_mib["idb"]) / median(resident_mib["MongoDB"]), 1)
+        row += judge(median(resident_mib["idb"]) / median(resident_mib[peer]), 1)
     rows.append(row)
     return "\n".join("| " + " | ".join(row + [""] * (len(header) - len(row))) + " |" for row in rows)
 

@@ -23,6 +23,7 @@ class Settings:
     workdir: Path
     mongod: str
     idb: str
+    release: str
     load: str
     ycsb: str
     init_args: list[str]
@@ -45,6 +46,7 @@ def from_environment() -> Settings:
         workdir=workdir,
         mongod=_text("MONGOD"),
         idb=_text("IDB", str(workdir / "bin/idb")),
+        release=_text("RELEASE"),
         load=_text("LOAD", str(workdir / "bin/load")),
         ycsb=str(workdir / "bin/ycsb"),
         init_args=shlex.split(_text("INIT_ARGS")),
@@ -54,8 +56,10 @@ def from_environment() -> Settings:
     )
     if settings.nodes not in (1, 3):
         raise ComparisonError("NODES must be 1 or 3")
-    if settings.peers not in (["mongodb", "idb"], ["mongodb"], ["idb"]):
-        raise ComparisonError('PEERS must be "mongodb idb", "mongodb" or "idb"')
+    if settings.peers not in (["mongodb", "idb"], ["release", "idb"], ["mongodb"], ["idb"]):
+        raise ComparisonError('PEERS must be "mongodb idb", "release idb", "mongodb" or "idb"')
+    if "release" in settings.peers and not settings.release:
+        raise ComparisonError("set RELEASE to the path of an earlier build of idb")
     if "mongodb" in settings.peers and not settings.mongod:
         raise ComparisonError("set MONGOD to the path of mongod, or PEERS=idb to run idb alone")
     if settings.profile and "idb" not in settings.peers:
