@@ -59,6 +59,19 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 	return all.tidy(), exact, true
 }
 
+// rangesOfArray is rangesOf for the equality of a path with an array. A matching document has the key of the first
+// element, or, if the array is itself an element, its whole key. ok is false for other comparisons.
+func rangesOfArray(a *query.Ask) (all ranges, ok bool) {
+	if a.Kind != query.AskEqual || a.In[0].Kind() != doc.KindArray || slices.ContainsFunc(strings.Split(a.Path, "."), isPosition) {
+		return nil, false
+	}
+	first, ok := index.Nothing, true // the key of an empty array
+	if element, found := doc.Element(a.In[0], 0); found {
+		first, ok = index.Compared(index.Equal, element)
+	}
+	return ranges{first, index.PointOf(doc.AppendOrderedKey(nil, a.In[0]))}.tidy(), ok
+}
+
 // rangesOutside is rangesOf for the negation of a comparison.
 func rangesOutside(a *query.Ask) (all ranges, exact, ok bool) {
 	if a.Kind == query.AskExists {

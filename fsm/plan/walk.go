@@ -86,6 +86,9 @@ func (x *Index) bounds(all []query.Ask, path string) (some ranges, exact int) {
 			continue
 		}
 		one, tells, ok := rangesOf(a)
+		if !ok && many && !x.Unordered() {
+			one, ok = rangesOfArray(a)
+		}
 		if !ok {
 			continue
 		}

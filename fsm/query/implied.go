@@ -48,6 +48,16 @@ func (p *parser) implied(x *expr) (all []*node) {
 	return []*node{{op: opIn, path: field.path, list: &list{values: values}}}
 }
 
+// HasEmptyList reports whether the filter requires a value of an empty $in, and so matches no document.
+func (f *Filter) HasEmptyList() bool { return f.root.hasEmptyList() }
+
+func (n *node) hasEmptyList() bool {
+	if n.op == opIn {
+		return !n.list.hasNull && len(n.list.values)+len(n.list.patterns) == 0
+	}
+	return n.op == opAnd && slices.ContainsFunc(n.kids, (*node).hasEmptyList)
+}
+
 // WithoutIDs is a filter that means the same for the documents that IDs names. It lacks the list of
 // {_id: {$in: […]}}, which can be long.
 func (f *Filter) WithoutIDs() *Filter {

@@ -70,6 +70,9 @@ func TestPatternsReadLittle(t *testing.T) {
 			{`{"n":{"$gt":2996}}`, ``, api.FindRequest{Want: api.WantCount, Limit: 7}, "[] 3"},
 			{`{"labels":{"$gt":"a1"}}`, ``, api.FindRequest{Want: api.WantCount, Limit: 3}, "[] 3"},
 			{`{"user":{"$gt":"0003"}}`, ``, api.FindRequest{Want: api.WantCount, Limit: 3}, "[] 3"},
+			{`{"user":{"$in":[]}}`, ``, api.FindRequest{}, "[] 0"},
+			{`{"labels":["c","a1"]}`, ``, api.FindRequest{}, "[] 0"},
+			{`{"labels":[]}`, ``, api.FindRequest{}, "[] 0"},
 			{`{}`, ``, api.FindRequest{Want: api.WantDistinct, Field: "labels"}, "[] 0"},
 		} {
 			for _, optimistic := range []bool{true, true, false} { // the first run fills the ID cache

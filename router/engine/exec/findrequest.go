@@ -116,6 +116,9 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 // nameIDs notes the documents that the filter or the rules name, which are then looked up.
 func (f *findExecution) nameIDs() {
 	f.named = auth.WantedIDs(f.query.Planned())
+	if f.query.Filter.HasEmptyList() {
+		f.named = []string{}
+	}
 	f.ids = f.named
 	if f.named != nil && len(f.own) > 0 { // never nil
 		f.ids = slices.DeleteFunc(slices.Clone(f.named), f.isOwn)
