@@ -71,8 +71,10 @@ func (r *Committer) Snapshot(ctx context.Context, v *placement.View, groups []pl
 
 // SnapshotFrom is Snapshot with a lower bound. Without one, the timestamp is that of the last write, however old.
 func (r *Committer) SnapshotFrom(ctx context.Context, v *placement.View, groups []placement.GroupID, c placement.CollectionID, counted bool, least hlc.Timestamp) (*snapshotRun, *api.Error) {
-	groups = slices.Clone(groups)
-	slices.Sort(groups)
+	if len(groups) == 0 { // as for a search without its index
+		groups = v.Owners
+	}
+	groups = slices.Compact(slices.Sorted(slices.Values(groups)))
 	name := fmt.Sprint(v.Epoch, groups)
 	k := &r.snapshots
 	k.mu.Lock()
