@@ -341,6 +341,13 @@ func (st *Statement) evaluate(ctx context.Context, p parsed, old *api.Document) 
 	return r, item, err
 }
 
+// GetsLikeFinds reports whether Document can stand in for a query by ID. A get is denied an ID outside the caller's
+// prefixes, which a query omits, and it has another audit record.
+func (s *Session) GetsLikeFinds(collection string) bool {
+	c, ok := s.e.Opts.Placement.View().Collection(collection)
+	return ok && c.Audit.Audited&api.AuditReads == 0 && s.e.Auth.ScopeOf(s.caller).Has(api.RightRead, collection)
+}
+
 // Document returns the newest version of a document, or nil.
 func (s *Session) Document(ctx context.Context, collection, id string) (*api.Document, error) {
 	docs, err := (&backend{s: s}).Get(ctx, collection, []string{id}, 0)

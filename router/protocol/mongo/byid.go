@@ -48,6 +48,9 @@ func onlySelects(projection doc.Raw) bool {
 
 // getServes reports whether a get finds what a query by ID would: not in a view, and not under a collation.
 func (c *call) getServes(ctx context.Context, name string) bool {
+	if c.get("projection").Len() > 0 && !c.engine.GetsLikeFinds(name) {
+		return false
+	}
 	lookUp := c.engine.View
 	if t := c.session.txn; t != nil {
 		lookUp = t.View
