@@ -247,10 +247,13 @@ var errSinkSpoiled = errors.New("pipeline: the sink has documents of a discarded
 // readPage requests the next page.
 func (g *partialGroups) readPage(ctx context.Context) (*api.FindPage, error) {
 	page, err := g.snapshot.Read(exec.WithSink(ctx, g.sink), g.request, g.uses)
+	if err != nil && ctx.Err() != nil {
+		return nil, err
+	}
 	if err == nil {
 		g.sunk += page.Count
 	}
-	if g.sink != nil && g.sink.Taken != g.sunk && ctx.Err() == nil && !mutant.On(mutant.SinkRepeats) {
+	if g.sink != nil && g.sink.Taken != g.sunk && !mutant.On(mutant.SinkRepeats) {
 		return nil, errSinkSpoiled
 	}
 	return page, err
