@@ -56,6 +56,9 @@ func (x *execution) scanByID(ctx context.Context) error {
 	if truncated && x.needsAllCandidates() {
 		return fsm.ErrGlance
 	}
+	if x.fetchesMany(candidates) && !x.useScanCache() {
+		return nil
+	}
 	for i := range candidates {
 		d, err := api.Document{ID: candidates[i].ID}, error(nil)
 		if x.row.matches = x.needsNoBody(&candidates[i]); x.row.matches {
@@ -74,6 +77,14 @@ func (x *execution) scanByID(ctx context.Context) error {
 	}
 	x.out.Examined -= min(x.out.Examined, x.ran.Told)
 	return nil
+}
+
+// fetchesMany reports whether an index scan is known to be a large read before its first lookup.
+func (x *execution) fetchesMany(candidates []candidate) bool {
+	if len(candidates) <= manyLookups || x.q.Keys != nil || x.Cover != nil || x.needsNoBody(&candidates[0]) {
+		return false
+	}
+	return x.q.Sort != nil || x.q.First == 0 || x.q.First > manyLookups
 }
 
 // needsAllCandidates reports whether the request is optimistic, and is not expected to end before its last candidate.
