@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
-	"sync"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
@@ -54,22 +53,18 @@ func (r *reply) reserve(bytes int) {
 	r.b = slices.Grow(r.b, max(needed, min(3*len(r.b), most+needed-len(r.b))))
 }
 
-// spareBuffers has the memory of large replies that were sent. New memory costs more than encoding into it.
-var spareBuffers sync.Pool
-
 // spareBuffer returns one if the reply is charged for a batch of any size.
 func (r *reply) spareBuffer() (*[]byte, bool) {
 	if r.granted < maxBatchBytes {
 		return nil, false
 	}
-	spare, ok := spareBuffers.Get().(*[]byte)
-	return spare, ok
+	return spareBuffers.take()
 }
 
 // release ends a reply that was sent.
 func (r *reply) release() {
 	if r.granted == maxBatchBytes && cap(r.b) > smallBatch && cap(r.b) <= maxBatchBytes+maxBatchBytes/4 {
-		spareBuffers.Put(new(r.b))
+		spareBuffers.put(new(r.b))
 	}
 	if r.granted > 0 {
 		r.pool.Release(r.granted)
