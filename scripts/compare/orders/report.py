@@ -28,6 +28,9 @@ class Result:
     def cpu_seconds(self, system: str) -> float:
         return median(trial.cpu_seconds for trial in self.trials[system])
 
+    def client_seconds(self, system: str) -> float:
+        return median(trial.client_seconds for trial in self.trials[system])
+
 
 def table(results: list[Result], resident_mib: dict[str, list[int]], nodes: int) -> str:
     """Returns the table. It has ratios and verdicts if both systems ran."""
@@ -40,6 +43,7 @@ def table(results: list[Result], resident_mib: dict[str, list[int]], nodes: int)
 
     judged = [f"idb / {peer}", "Target", "Verdict"] if compared else []
     header = ["Step", *systems, *judged, *(f"Server CPU, {system}" for system in systems)]
+    header += [f"Client CPU, {system}" for system in systems]
     rows = [header, ["---"] * len(header)]
     ratios: list[tuple[Kind, float]] = []
     for result in results:
@@ -52,7 +56,9 @@ def table(results: list[Result], resident_mib: dict[str, list[int]], nodes: int)
             ratio = result.seconds("idb") / result.seconds(peer)
             row += judge(ratio, step.target)
             ratios.append((step.kind, ratio))
-        rows.append(row + [duration(result.cpu_seconds(system)) for system in systems])
+        row += [duration(result.cpu_seconds(system)) for system in systems]
+        row += [duration(result.client_seconds(system)) for system in systems]
+        rows.append(row)
     for title, kinds, target in MEANS[nodes]:
         if some := [ratio for kind, ratio in ratios if kind in kinds]:
             rows.append([f"Geometric mean of the {len(some)} {title}", "", "", *judge(geometric_mean(some), target)])

@@ -4,6 +4,7 @@ A step is a function of a Trial. It prepares its requests, sends them inside `tr
 returns an answer that must be equal on both systems.
 """
 
+import resource
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -22,6 +23,12 @@ T = TypeVar("T")
 _orders = cache(Data)
 
 
+def _client_cpu_seconds() -> float:
+    """Returns the CPU time of this process, and of the load generators that have ended."""
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return time.process_time() + children.ru_utime + children.ru_stime
+
+
 class Trial:
     """One round of one step on one system. Both systems get the same random numbers."""
 
@@ -33,6 +40,7 @@ class Trial:
         self.db = cluster.client[step.database]
         self.seconds = 0.0  # per operation
         self.cpu_seconds = 0.0  # of all servers, per operation
+        self.client_seconds = 0.0  # the client's CPU time, per operation
 
     @property
     def data(self) -> Data:
@@ -41,10 +49,12 @@ class Trial:
 
     @contextmanager
     def timed(self, operations: int = 1) -> Iterator[None]:
+        client = _client_cpu_seconds()
         cpu, start = self.cluster.cpu_seconds(), time.perf_counter()
         yield
         self.seconds = (time.perf_counter() - start) / operations
         self.cpu_seconds = (self.cluster.cpu_seconds() - cpu) / operations
+        self.client_seconds = (_client_cpu_seconds() - client) / operations
 
     def each(self, arguments: Sequence[T], request: Callable[[T], object]) -> list[object]:
         """Times one request per argument, sent one after the other."""
