@@ -15,6 +15,7 @@ import (
 // replicaSet elects the node that drivers take for the primary. Every node accepts writes, so no guarantee
 // depends on the election, and it stores nothing. Members exchange heartbeats. If none reaches the primary, the
 // available member with the first name takes over, provided that it reaches a majority of the placement group.
+// While a growing cluster has one shard group, its leader takes over too, because it need not forward writes.
 //
 // Drivers ignore a primary whose term is below one that they have seen. So a term is a timestamp, which survives
 // restarts, and the primary takes a new one when a member fails, which may have claimed a term unnoticed.
@@ -114,6 +115,7 @@ func (rs *replicaSet) round(ctx context.Context, witnesses []member) (claimed bo
 	responses, unreachable := askNodes[heartbeat](ctx, e.Router, api.KindMongoHeartbeat, &own)
 	responses[e.Opts.Self] = &own
 	voters := e.Opts.Placement.View().Members
+	preferred := leadsOnlyGroup(e.Router)
 	reached := slices.DeleteFunc(slices.Clone(voters), func(n placement.NodeID) bool { return unreachable[n] != nil })
 
 	rs.mu.Lock()
@@ -137,13 +139,23 @@ func (rs *replicaSet) round(ctx context.Context, witnesses []member) (claimed bo
 		primaryReached = primaryReached || h.available && node != e.Opts.Self && h.reachesPrimary && h.ballot == rs.ballot
 	}
 	rs.publishLocked()
-	elected := first == e.Opts.Self && !primaryReached
+	elected := first == e.Opts.Self && !primaryReached || preferred && rs.ballot.primary != e.Opts.Self
 	renewed := rs.ballot.primary == e.Opts.Self && !slices.Equal(witnesses, rs.state.members)
 	if claimed = (elected || renewed) && own.available && own.ballot == rs.ballot && 2*len(reached) > len(voters); claimed {
 		rs.ballot = ballot{max(rs.ballot.term+1, uint64(e.Opts.Clock.Now())), e.Opts.Self}
 		rs.publishLocked()
 	}
 	return claimed
+}
+
+// leadsOnlyGroup reports whether the cluster adds shard groups automatically, has only one, and this node leads it.
+func leadsOnlyGroup(r *router.Router) bool {
+	v := r.Opts.Placement.View()
+	if !v.AutoGroups || len(v.Groups) != 1 {
+		return false
+	}
+	local, _ := r.Locate(v, v.Groups[0].ID, 0)
+	return local != nil
 }
 
 // heartbeat returns this node's.

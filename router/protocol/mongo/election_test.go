@@ -16,7 +16,10 @@ import (
 
 // serveAll runs a server on each of three nodes.
 func serveAll(t *testing.T, o Options) (*routertest.FakeCluster, []*talker) {
-	c := routertest.NewFakeCluster(t, 3, 2)
+	return serveCluster(t, routertest.NewFakeCluster(t, 3, 2), o)
+}
+
+func serveCluster(t *testing.T, c *routertest.FakeCluster, o Options) (*routertest.FakeCluster, []*talker) {
 	partition(c, "n1n2", "n1n3", "n2n3") // until the handlers are registered
 	defer partition(c)
 	var talkers []*talker
@@ -112,6 +115,22 @@ func TestElection(t *testing.T) {
 	partition(c)
 	nodes[p].until(hello, next)
 	nodes[p].until(`{"replSetGetConfig":1,"$db":"admin"}`, `"_id":2,"host":"n3:1"`)
+}
+
+func TestPrimaryFollowsOnlyLeader(t *testing.T) {
+	c, nodes := serveCluster(t, routertest.NewFakeCluster(t, 3, 1), Options{ReplicaSet: "rs0", HeartbeatTimeout: 100 * time.Millisecond})
+	group := c.Groups[c.Places.View().Groups[0].ID]
+	group.SetLeader("n2")
+	if leadsOnlyGroup(routertest.Component[*engine.Engine](c.Nodes["n2"].Router).Router) {
+		t.Error("the leader is preferred in a cluster with a fixed number of shard groups")
+	}
+	c.Place(placement.Command{SetAutoGroups: &placement.SetAutoGroups{Request: c.RequestID(), On: true}})
+	for _, leader := range []placement.NodeID{"n3", "n2", "n1"} {
+		group.SetLeader(leader)
+		for _, k := range nodes {
+			k.until(`{"hello":1,"$db":"admin"}`, `"primary":"`+string(leader))
+		}
+	}
 }
 
 // TestCommitWithoutToken: drivers repeat a commit at the next primary, and send a replica set no recovery token.
