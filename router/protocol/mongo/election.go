@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
@@ -15,7 +16,7 @@ import (
 // replicaSet elects the node that drivers take for the primary. Every node accepts writes, so no guarantee
 // depends on the election, and it stores nothing. Members exchange heartbeats. If none reaches the primary, the
 // available member with the first name takes over, provided that it reaches a majority of the placement group.
-// While a growing cluster has one shard group, its leader takes over too, because it need not forward writes.
+// While a growing cluster has one shard group, its leader takes over first, because it need not forward writes.
 //
 // Drivers ignore a primary whose term is below one that they have seen. So a term is a timestamp, which survives
 // restarts, and the primary takes a new one when a member fails, which may have claimed a term unnoticed.
@@ -26,6 +27,7 @@ type replicaSet struct {
 	ballot  ballot                         // guarded by mu; the newest that this node knows
 	members map[placement.NodeID]heartbeat // guarded by mu; the last one of each, also of this node
 	state   *setState                      // guarded by mu
+	vacant  time.Time                      // guarded by mu; since when no member reaches a primary; zero: one does
 }
 
 // ballot names the primary of a term. The zero value names none.
@@ -115,7 +117,7 @@ func (rs *replicaSet) round(ctx context.Context, witnesses []member) (claimed bo
 	responses, unreachable := askNodes[heartbeat](ctx, e.Router, api.KindMongoHeartbeat, &own)
 	responses[e.Opts.Self] = &own
 	voters := e.Opts.Placement.View().Members
-	preferred := leadsOnlyGroup(e.Router)
+	hasOneGroup, leads := onlyGroup(e.Router)
 	reached := slices.DeleteFunc(slices.Clone(voters), func(n placement.NodeID) bool { return unreachable[n] != nil })
 
 	rs.mu.Lock()
@@ -139,7 +141,9 @@ func (rs *replicaSet) round(ctx context.Context, witnesses []member) (claimed bo
 		primaryReached = primaryReached || h.available && node != e.Opts.Self && h.reachesPrimary && h.ballot == rs.ballot
 	}
 	rs.publishLocked()
-	elected := first == e.Opts.Self && !primaryReached || preferred && rs.ballot.primary != e.Opts.Self
+	vacancy := rs.vacancyLocked(primaryReached)
+	awaitsLeader := hasOneGroup && vacancy < 2*rs.s.o.HeartbeatTimeout // no longer, because it may have no MongoDB port
+	elected := first == e.Opts.Self && !primaryReached && !awaitsLeader || leads && rs.ballot.primary != e.Opts.Self
 	renewed := rs.ballot.primary == e.Opts.Self && !slices.Equal(witnesses, rs.state.members)
 	if claimed = (elected || renewed) && own.available && own.ballot == rs.ballot && 2*len(reached) > len(voters); claimed {
 		rs.ballot = ballot{max(rs.ballot.term+1, uint64(e.Opts.Clock.Now())), e.Opts.Self}
@@ -148,14 +152,26 @@ func (rs *replicaSet) round(ctx context.Context, witnesses []member) (claimed bo
 	return claimed
 }
 
-// leadsOnlyGroup reports whether the cluster adds shard groups automatically, has only one, and this node leads it.
-func leadsOnlyGroup(r *router.Router) bool {
+// vacancyLocked notes the result of a round, and returns for how long no member has reached a primary.
+func (rs *replicaSet) vacancyLocked(primaryReached bool) time.Duration {
+	if primaryReached {
+		rs.vacant = time.Time{}
+		return 0
+	}
+	if rs.vacant.IsZero() {
+		rs.vacant = time.Now()
+	}
+	return time.Since(rs.vacant)
+}
+
+// onlyGroup reports whether the cluster adds shard groups automatically and has only one, and whether this node leads it.
+func onlyGroup(r *router.Router) (exists, leads bool) {
 	v := r.Opts.Placement.View()
 	if !v.AutoGroups || len(v.Groups) != 1 {
-		return false
+		return false, false
 	}
 	local, _ := r.Locate(v, v.Groups[0].ID, 0)
-	return local != nil
+	return true, local != nil
 }
 
 // heartbeat returns this node's.

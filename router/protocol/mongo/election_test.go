@@ -118,18 +118,27 @@ func TestElection(t *testing.T) {
 }
 
 func TestPrimaryFollowsOnlyLeader(t *testing.T) {
-	c, nodes := serveCluster(t, routertest.NewFakeCluster(t, 3, 1), Options{ReplicaSet: "rs0", HeartbeatTimeout: 100 * time.Millisecond})
+	const hello, timeout = `{"hello":1,"$db":"admin"}`, 200 * time.Millisecond
+	c, nodes := serveCluster(t, routertest.NewFakeCluster(t, 3, 1), Options{ReplicaSet: "rs0", HeartbeatTimeout: timeout})
 	group := c.Groups[c.Places.View().Groups[0].ID]
 	group.SetLeader("n2")
-	if leadsOnlyGroup(routertest.Component[*engine.Engine](c.Nodes["n2"].Router).Router) {
+	if _, leads := onlyGroup(routertest.Component[*engine.Engine](c.Nodes["n2"].Router).Router); leads {
 		t.Error("the leader is preferred in a cluster with a fixed number of shard groups")
 	}
 	c.Place(placement.Command{SetAutoGroups: &placement.SetAutoGroups{Request: c.RequestID(), On: true}})
 	for _, leader := range []placement.NodeID{"n3", "n2", "n1"} {
 		group.SetLeader(leader)
 		for _, k := range nodes {
-			k.until(`{"hello":1,"$db":"admin"}`, `"primary":"`+string(leader))
+			k.until(hello, `"primary":"`+string(leader))
 		}
+	}
+
+	// Another member takes over only when a new leader has had time to do so.
+	began := time.Now()
+	partition(c, "n1n2", "n1n3")
+	nodes[2].until(hello, `"primary":"n2`)
+	if took := time.Since(began); took < 2*timeout {
+		t.Errorf("a follower has taken over after %v", took)
 	}
 }
 
