@@ -30,6 +30,7 @@ def _rate(t: Trial, arguments: str) -> None:
         raise ComparisonError(f"{t.cluster.name}: {result['Errs']} requests failed, {result['Note']}")
     t.seconds = 1 / result["OpsPerSec"]
     t.cpu_seconds /= result["Ops"]
+    t.client_seconds /= result["Ops"]
 
 
 def _add(name: str, title: str, arguments: str, kind: Kind = Kind.READ) -> None:

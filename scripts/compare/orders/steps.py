@@ -155,6 +155,7 @@ def _without_driver(t: Trial, workload: str) -> int:
         raise ComparisonError(f"{t.cluster.name}: {result['Errs']} requests failed, {result['Note']}")
     t.seconds = 1 / result["OpsPerSec"]
     t.cpu_seconds /= result["Ops"]
+    t.client_seconds /= result["Ops"]
     return collection.estimated_document_count()
 
 
