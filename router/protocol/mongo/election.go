@@ -142,7 +142,7 @@ func (rs *replicaSet) round(ctx context.Context, witnesses []member) (claimed bo
 	}
 	rs.publishLocked()
 	vacancy := rs.vacancyLocked(primaryReached)
-	awaitsLeader := hasOneGroup && vacancy < 2*rs.s.o.HeartbeatTimeout // no longer, because it may have no MongoDB port
+	awaitsLeader := hasOneGroup && vacancy < 2*rs.s.o.HeartbeatTimeout // bounded, because the leader may have no MongoDB port
 	elected := first == e.Opts.Self && !primaryReached && !awaitsLeader || leads && rs.ballot.primary != e.Opts.Self
 	renewed := rs.ballot.primary == e.Opts.Self && !slices.Equal(witnesses, rs.state.members)
 	if claimed = (elected || renewed) && own.available && own.ballot == rs.ballot && 2*len(reached) > len(voters); claimed {
