@@ -124,6 +124,7 @@ type Groups struct {
 	written map[string]*group
 	// pushed has the bytes that large lists of $push and $concatArrays had when they were flushed.
 	pushed map[pushedList]int
+	queue  rowQueue
 }
 
 type pushedList struct {
@@ -142,8 +143,11 @@ func (g *Grouping) Begin() *Groups {
 	return &Groups{by: g, written: map[string]*group{}}
 }
 
-// Len is the number of groups, Size about how many bytes they take.
-func (g *Groups) Len() int { return len(g.all) }
+// Len is the number of groups.
+func (g *Groups) Len() int {
+	g.drain()
+	return len(g.all)
+}
 
 // Size is about how many bytes the groups take.
 func (g *Groups) Size() int { return g.size }
@@ -156,6 +160,7 @@ func (g *Groups) Adopt(from *Groups) bool {
 	if len(g.all) > 0 || g.by != from.by {
 		return false
 	}
+	from.drain()
 	g.groupTable, from.groupTable = from.groupTable, g.groupTable
 	g.written, from.written = from.written, g.written
 	g.size, g.fixed = from.size, from.fixed
@@ -190,6 +195,12 @@ func (g *Groups) add(m *matcher) error {
 	if err != nil {
 		return err
 	}
+	if nullish(id) {
+		id = null
+	}
+	if g.queuesRows() {
+		return g.enqueue(&m.eval, id)
+	}
 	one, err := g.find(&m.eval, id)
 	if err != nil {
 		return err
@@ -221,6 +232,7 @@ func (g *Groups) add(m *matcher) error {
 // Flush forgets the groups, after the caller has stored their partials to merge them later. It fails
 // if the merged value of a group is already certain to be too large.
 func (g *Groups) Flush() error {
+	g.drain()
 	for _, one := range g.all {
 		for i := range g.by.fields {
 			list, ok := g.tally(one, i).(*listTally)
@@ -252,9 +264,6 @@ func (g *Groups) tally(one *group, field int) tally {
 
 // find gives the group of an _id.
 func (g *Groups) find(e *evaluator, id doc.Raw) (*group, error) {
-	if nullish(id) {
-		id = null
-	}
 	few := len(g.all) <= maxWritten
 	if few {
 		if one := g.written[string(id)]; one != nil {
@@ -262,15 +271,20 @@ func (g *Groups) find(e *evaluator, id doc.Raw) (*group, error) {
 		}
 	}
 	start := len(e.buf)
-	collated := e.collated(id)
-	from := len(e.buf)
-	e.buf = doc.AppendOrderedKey(e.buf, collated)
-	one, err := g.findKey(e.buf[from:], id)
+	one, err := g.findKey(e.groupKey(id), id)
 	if err == nil && few && len(id) <= maxWrittenBytes && len(g.written) < maxWritten {
 		g.written[string(id)] = one
 	}
 	e.buf = e.buf[:start]
 	return one, err
+}
+
+// groupKey appends the key of an _id to the evaluator's buffer, and returns it.
+func (e *evaluator) groupKey(id doc.Raw) []byte {
+	collated := e.collated(id)
+	from := len(e.buf)
+	e.buf = doc.AppendOrderedKey(e.buf, collated)
+	return e.buf[from:]
 }
 
 // findKey gives the group of a key, which it begins if there is none.
@@ -316,6 +330,7 @@ func (g *group) named(id doc.Raw) {
 //
 //	[key, _id, state …]
 func (g *Groups) Partial(dst []byte, i int) []byte {
+	g.drain()
 	one := g.all[i]
 	dst = append(doc.AppendBytes(doc.AppendArrayHead(dst, 2+len(g.by.fields)), one.key), one.id...)
 	for k := range g.by.fields {
@@ -334,6 +349,7 @@ func PartialKey(partial doc.Raw) []byte {
 // Merge takes a group of another gathering, whose documents come behind those that are
 // here already.
 func (g *Groups) Merge(partial doc.Raw) error {
+	g.drain()
 	if partial.Kind() != doc.KindArray || partial.Len() != 2+len(g.by.fields) {
 		return (*place)(nil).failed(1, "a group of another node cannot be read")
 	}
@@ -365,11 +381,13 @@ func (g *Groups) Merge(partial doc.Raw) error {
 
 // Sort puts the groups in the order of their keys.
 func (g *Groups) Sort() {
+	g.drain()
 	slices.SortFunc(g.all, func(a, b *group) int { return bytes.Compare(a.key, b.key) })
 }
 
 // Result is the document of a group.
 func (g *Groups) Result(i int) doc.Raw {
+	g.drain()
 	one := g.all[i]
 	m := newMatcher(doc.EmptyMap(), doc.Meta{}, &g.by.opts)
 	defer m.done()

@@ -12,8 +12,8 @@ import (
 
 // sumTally is $sum, $avg and $count.
 type sumTally struct {
+	mean  bool // in the cache line of the total's first fields
 	total total
-	mean  bool
 }
 
 func (t *sumTally) add(_ *evaluator, _ *Accumulator, v doc.Raw, _ []byte) error {
