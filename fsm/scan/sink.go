@@ -2,11 +2,12 @@ package scan
 
 import (
 	"context"
+	"sync"
 
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Sink takes the documents of a grouping from requests that run on the gateway's own node, one at a time. With about as
+// Sink takes the documents of a grouping from requests that run on the gateway's own node. With about as
 // many groups as a request has documents, that saves building, encoding and merging a partial group for each document.
 //
 // A sink cannot give documents back, and a request that has failed or was repeated may have left some in it. So its
@@ -14,6 +15,8 @@ import (
 type Sink struct {
 	Add   func(ctx context.Context, body doc.Raw, meta doc.Meta) error
 	Taken uint64 // documents that Add was called with
+
+	mu sync.Mutex // held by the request that adds a document
 }
 
 // sinking passes rows to a Sink.
@@ -23,6 +26,8 @@ type sinking struct {
 }
 
 func (o sinking) push(ctx context.Context, r *row) error {
+	o.sink.mu.Lock()
+	defer o.sink.mu.Unlock()
 	o.sink.Taken++
 	if err := o.sink.Add(ctx, bodyOf(&r.Document), MetaOf(&r.Document)); err != nil {
 		return failedOn(r.ID, "group", err)

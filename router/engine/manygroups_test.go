@@ -37,7 +37,7 @@ func (r *partsReader) Find(ctx context.Context, req *api.FindRequest) (*api.Find
 	return page, err
 }
 
-// Groups that exceed one response count each document once, and need no partial groups from a sole local shard group.
+// Groups that exceed one response count each document once, and need no partial groups from local replicas.
 func TestManyGroups(t *testing.T) {
 	const want = `{"_id":2,"groups":1000,"sum":1999000}`
 	for _, test := range []struct {
@@ -50,7 +50,7 @@ func TestManyGroups(t *testing.T) {
 		{"with a repeated request", 1, 6000, true},
 		{"with three shard groups", 3, 6000, false},
 	} {
-		c := NewFakeCluster(t, 1, test.shards)
+		c := NewFakeCluster(t, test.shards, test.shards) // most leaders are on other nodes
 		loadJSON(t, c, "c", 2000, func(i int) string { return fmt.Sprintf(`{"k":"%d","n":%d}`, i%1000, i) })
 		key := `{"$concat":["$k","` + strings.Repeat("x", test.keySize) + `"]}`
 		cur, err := nodeSession(c).Query(t.Context(), pipelineOver(t, "c", `[
@@ -66,8 +66,7 @@ func TestManyGroups(t *testing.T) {
 			t.Errorf("%s: got %s, %v; want %s", test.name, got, err, want)
 		}
 		cur.Close()
-		needsParts := test.shards > 1 || test.repeats
-		if reader.requests == 0 || (reader.parts > 0) != needsParts {
+		if reader.requests == 0 || (reader.parts > 0) != test.repeats {
 			t.Errorf("%s: %d requests have returned %d partial groups", test.name, reader.requests, reader.parts)
 		}
 	}

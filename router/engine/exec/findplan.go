@@ -283,9 +283,9 @@ func (o *partialGroups) Next(ctx context.Context, out *Batch) error {
 	defer func() { f.groups = groups }()
 	var all scan.Accumulator
 	maxBytes := int(cmp.Or(f.want.MaxBytes, partialBytes))
-	var sink *scan.Sink
-	if len(groups) == 1 { // several groups work in parallel
-		sink, _ = ctx.Value(sinkKey{}).(*scan.Sink)
+	sink, _ := ctx.Value(sinkKey{}).(*scan.Sink)
+	if sink != nil {
+		f.refreshResolved(ctx)
 	}
 	for step := uint64(1); next < end && all.Size < maxBytes && all.Sunk < sunkDocs; {
 		to := end // a lookup by IDs is small

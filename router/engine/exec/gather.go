@@ -200,9 +200,6 @@ func (f *findExecution) readSnapshot(ctx context.Context, template *scan.Request
 			q.First = portion(missing, len(c.partitions), partitions)
 			q.MaxBytes = max(minChunk, min(q.MaxBytes, f.shareOf(all.MaxBytes)))
 		}
-		if len(open) > 1 { // a partition has moved
-			q.Sink = nil
-		}
 		if mutant.On(mutant.FindTimesDiffer) {
 			q.At = 0
 		}
@@ -231,10 +228,10 @@ func causeOf(open []*shardCursor) (cause *api.Error) {
 	return cause
 }
 
-// readShard runs a request at the group's leader, or for a stale read at a replica nearby.
+// readShard runs a request at the group's leader, or at a replica nearby for a stale read or a sink.
 func (f *findExecution) readShard(ctx context.Context, q *findRequest) (*scan.Result, *api.Error) {
 	read := func() (*scan.Result, *api.Error) {
-		if f.level == api.LevelStale || f.want.AtTime != 0 && f.view.Stretched() {
+		if f.level == api.LevelStale || q.Sink != nil || f.want.AtTime != 0 && f.view.Stretched() {
 			if res, ok := f.r.findNearby(ctx, f.view, q); ok { // otherwise the leader reports the error
 				return res, nil
 			}
