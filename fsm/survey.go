@@ -143,6 +143,8 @@ type run struct {
 	byPart map[countKey]counts // of the partition that is walked
 	order  orderCheck          // of its changes
 	keys   index.Keys
+
+	unchecked []countKey // not yet compared with memory
 }
 
 // paceBytes is how often pace is called, and rowCharge what a row counts for
@@ -180,6 +182,9 @@ func (s *Survey) Run(ctx context.Context, pace func(bytes int) error) (*Findings
 		if err := r.partition(p); err != nil {
 			return nil, err
 		}
+	}
+	if err := r.memory(1); err != nil {
+		return nil, err
 	}
 	for _, c := range r.stats {
 		if _, kept := r.view.kept[c.Collection]; !kept { // which the catalog does not know any more
@@ -422,7 +427,10 @@ func (r *run) partition(p placement.PartitionID) error {
 		return err
 	}
 	r.end()
-	return errors.Join(r.memory(p, kept), r.goneMemory(p))
+	for k := range kept {
+		r.unchecked = append(r.unchecked, k)
+	}
+	return errors.Join(r.memory(countsHeld), r.goneMemory(p))
 }
 
 // txn looks at one record of a transaction.

@@ -2,21 +2,24 @@ package fsm
 
 import (
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/placement"
 )
 
-// memory compares the counts that reads are answered from with what is stored
-// now. Apply waits for each step, which is short.
-func (r *run) memory(p placement.PartitionID, kept map[countKey]counts) error {
-	for keys := range slices.Chunk(slices.Collect(maps.Keys(kept)), countsHeld) {
-		if err := r.memoryOf(p, keys); err != nil {
+// memory compares the counts that reads are answered from with what is stored now, once at least so many are
+// unchecked. Apply waits for each step, which is short.
+func (r *run) memory(least int) error {
+	if len(r.unchecked) < least {
+		return nil
+	}
+	for keys := range slices.Chunk(r.unchecked, countsHeld) {
+		if err := r.memoryOf(keys); err != nil {
 			return err
 		}
 	}
+	r.unchecked = r.unchecked[:0]
 	return nil
 }
 
@@ -65,11 +68,12 @@ func (r *run) goneMemory(p placement.PartitionID) (err error) {
 	return err
 }
 
-func (r *run) memoryOf(p placement.PartitionID, keys []countKey) (err error) {
+func (r *run) memoryOf(keys []countKey) (err error) {
 	m := r.m
 	m.applyMu.Lock()
 	defer m.applyMu.Unlock()
-	if !m.inMemory(p) {
+	keys = slices.DeleteFunc(keys, func(k countKey) bool { return !m.inMemory(k.partition) })
+	if len(keys) == 0 {
 		return nil
 	}
 	now, err := m.reader()
@@ -89,6 +93,7 @@ func (r *run) memoryOf(p placement.PartitionID, keys []countKey) (err error) {
 		}
 	}
 	for _, k := range keys {
+		p := k.partition
 		if have, ok := young[k]; ok {
 			if have != m.counts[k] {
 				r.fault(p, k.collection, "", "counts in memory are %s, kept are %s", m.counts[k], have)
