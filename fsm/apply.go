@@ -422,19 +422,25 @@ func (a *applier) horizon(h *Horizon) error {
 	if was := a.meta.requests; h.RequestIDs > was {
 		a.meta.requests = h.RequestIDs
 		a.fold(opState, nil, uint64(h.RequestIDs))
+		deleteRequests := a.deleteStored
+		if len(a.requests) > 0 { // the batch has written some
+			deleteRequests = a.writer().DeleteRange
+		}
 		for _, p := range a.view.partitions {
 			// What is older went with the horizon before. The engine cuts ranges up at each other's ends, so those
 			// that overlap would cost it memory by the square of their number until it flushes.
 			_, from := mvcc.RequestSpan(a.m.group, p, was)
 			start, end := mvcc.RequestSpan(a.m.group, p, h.RequestIDs)
 			a.foldRow(opDeleteRange, start, end)
-			if err := a.writer().DeleteRange(from, end); err != nil {
+			if err := deleteRequests(from, end); err != nil {
 				return err
 			}
-			// Not folded, nor are the rows: answers were, when they were given.
-			_, from = mvcc.AnswersSpan(a.m.group, p, was)
-			_, end = mvcc.AnswersSpan(a.m.group, p, h.RequestIDs)
-			if err := a.writer().DeleteRange(from, end); err != nil {
+		}
+		for _, p := range a.view.partitions {
+			// Not folded, nor are the rows: answers were, when they were given. A checkpoint ends its batch.
+			_, from := mvcc.AnswersSpan(a.m.group, p, was)
+			_, end := mvcc.AnswersSpan(a.m.group, p, h.RequestIDs)
+			if err := a.deleteStored(from, end); err != nil {
 				return err
 			}
 		}
@@ -606,7 +612,7 @@ func (a *applier) commit() error {
 		a.m.resetResident(a.meta.clock)
 		a.m.newest.Reset()
 		if !mutant.On(mutant.IDsOutliveMove) {
-			a.m.ids.reset()
+			a.m.ids.reset(a.meta.clock)
 		}
 		if !mutant.On(mutant.ImageOutlivesMove) {
 			a.m.images.reset()

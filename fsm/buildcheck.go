@@ -105,7 +105,7 @@ func (m *Machine) continueCheck(v *view, step *BuildIndex, x *groupIndex, check 
 		more = check.failure == "" && docs < int(step.Documents) && size < int(step.Bytes)
 		return more, nil
 	}
-	for _, p := range v.resident() {
+	for _, p := range partitionsFrom(v.resident(), check.after) {
 		start, end := spanAfter(m.group, p, step.Collection, check.after)
 		if err := reader.EachNewest(start, end, measure); err != nil || !more {
 			return err

@@ -178,15 +178,12 @@ func (a *applier) forgetChanges(c placement.CollectionID, from, to hlc.Timestamp
 	if a.level() < placement.Level2 {
 		return nil
 	}
-	for _, p := range a.view.partitions {
-		if a.countsOf(countKey{p, c}) == (counts{}) {
-			continue
-		}
+	for _, p := range a.occupied(c) {
 		if mutant.On(mutant.ChangesCutEarly) {
 			to = a.meta.clock
 		}
 		start, end := mvcc.ChangesSpan(a.m.group, p, c, from, to)
-		if err := a.writer().DeleteRange(start, end); err != nil {
+		if err := a.deleteStored(start, end); err != nil {
 			return err
 		}
 	}

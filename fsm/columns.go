@@ -56,6 +56,7 @@ func (s *snapshot) columnsOf(in int) (*columns, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.skipEmpty(scan)
 	paths := slices.Compact(slices.Sorted(slices.Values(r.Reads)))
 	c := &columns{s: s, in: in, since: s.m.view.Load().since, part: index.PartOf(paths), places: scan.Partitions}
 	c.key = mvcc.ColumnKey{Life: life, Collection: r.Collection, Fields: strings.Join(paths, "\x00")}
@@ -213,11 +214,14 @@ func (c *columns) keep(i int, b *mvcc.ColumnBuilder) {
 
 func (s *snapshot) InColumns(in int) (bool, error) {
 	c, err := s.columnsOf(in)
-	return c != nil && !slices.Contains(c.of, nil), err
+	return c != nil && len(c.of) > 0 && !slices.Contains(c.of, nil), err
 }
 
 // each is Snapshot.ByPartition. It makes columns of the partitions that it reads whole from the engine.
 func (c *columns) each(scan mvcc.Scan, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) (err error) {
+	if inside != "" && len(c.places) > 0 && c.places[0] != scan.Partitions[0] { // it belongs to a partition without rows
+		inside = ""
+	}
 	more := true
 	for i := 0; i < len(c.places) && more && err == nil; i, inside = i+1, "" {
 		if c.of[i] != nil {

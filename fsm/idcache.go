@@ -4,15 +4,17 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"sync/atomic"
 
 	"github.com/impossibledb/idb/fsm/cow"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // idCache has the IDs of collections in order. Documents are stored by partition, so a scan in ID order would
-// otherwise begin with a seek in each. Optimistic reads add the ranges that they scan, and Apply keeps these
+// otherwise begin with a seek in each. Short reads add the ranges that they scan, and Apply keeps these
 // up to date. The result of Apply does not depend on them.
 //
 // Invariant: a cached range has the ID of every live document in it, except for those of a batch that is not
@@ -22,6 +24,9 @@ type idCache struct {
 
 	mu sync.RWMutex
 	of map[placement.CollectionID]*cachedIDs // guarded by mu
+
+	// deleted bounds the timestamp of the last delete in the collections that share each slot.
+	deleted [256]atomic.Uint64
 }
 
 // cachedIDs is one collection's part of an idCache, whose lock guards it.
@@ -228,8 +233,26 @@ func (s *idCache) dropLocked(of placement.CollectionID) {
 	}
 }
 
-// reset drops all IDs. The list of written rows must have been reset already.
-func (s *idCache) reset() {
+func (s *idCache) lastDelete(of placement.CollectionID) *atomic.Uint64 {
+	return &s.deleted[uint32(of)%uint32(len(s.deleted))]
+}
+
+// noteDelete is called before a delete becomes readable.
+func (s *idCache) noteDelete(of placement.CollectionID, at hlc.Timestamp) {
+	last := s.lastDelete(of)
+	last.Store(max(last.Load(), uint64(at)))
+}
+
+// deletedAfter reports whether a collection may have lost a document after a timestamp.
+func (s *idCache) deletedAfter(of placement.CollectionID, at hlc.Timestamp) bool {
+	return s.lastDelete(of).Load() > uint64(at)
+}
+
+// reset drops all IDs, and assumes deletes up to the clock. The list of written rows must have been reset already.
+func (s *idCache) reset(clock hlc.Timestamp) {
+	for i := range s.deleted {
+		s.deleted[i].Store(uint64(clock))
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for of := range s.of {

@@ -76,7 +76,7 @@ func TestCachedIDs(t *testing.T) {
 		r.write(api.OpPut, rng.Perm(documents)[:documents/2]...)
 		for turn := range 200 {
 			if turn%10 == 0 {
-				r.ids.reset()
+				r.ids.reset(r.Clock())
 			}
 			after, reverse := spreadID(rng.IntN(documents)), rng.IntN(2) == 0
 			if rng.IntN(5) == 0 {
@@ -167,5 +167,37 @@ func TestScanAfterPartitionLeft(t *testing.T) {
 	r.do(Command{Time: r.Clock(), Move: &Move{Partition: 1, Number: 1, Fence: &MoveFence{To: 2}}})
 	if ids, _ := firstIDs(t, s, "", false, 10); len(ids) != 2 {
 		t.Errorf("the scan takes partition 1 for empty: %q", ids)
+	}
+}
+
+// A short scan at a timestamp returns the documents of then, also if writes arrive while it runs.
+func TestCachedIDsAtTimestamp(t *testing.T) {
+	const documents = 3000
+	rng, r := rand.New(rand.NewPCG(1, 0)), newSpreadReplica(t, 101)
+	r.write(api.OpPut, rng.Perm(documents)[:documents/2]...)
+	short := Footprint{Ranges: slices.Clone(r.of.Ranges)}
+	short.Ranges[0].Expected = 20
+	firstIDs(t, r.Read(r.Clock(), short), "", false, 20)
+	if _, rows := firstIDs(t, r.Read(r.Clock(), short), "", false, 20); rows != 20 {
+		t.Errorf("20 documents take %d rows", rows)
+	}
+	for range 100 {
+		at, after, reverse, most := r.Clock(), spreadID(rng.IntN(documents)), rng.IntN(2) == 0, 1+rng.IntN(200)
+		want, _ := firstIDs(t, r.Read(at, r.of), after, reverse, most)
+		r.write(api.OpPut, rng.Perm(documents)[:50]...)
+		var got []string
+		s, deleteAt := r.Read(at, short), rng.IntN(100)
+		err := s.Iterate(0, after, reverse, func(d api.Document) bool {
+			if len(got) == deleteAt {
+				r.write(api.OpDelete, rng.Perm(documents)[:50]...)
+			}
+			got = append(got, d.ID)
+			return len(got) < most
+		})
+		s.Close()
+		again, _ := firstIDs(t, r.Read(at, short), after, reverse, most)
+		if err != nil || !slices.Equal(got, want) || !slices.Equal(again, want) {
+			t.Fatalf("got %q and %q, want %q; %v", got, again, want, err)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
@@ -23,6 +24,38 @@ func (s *snapshot) usesCachedIDs(in int) bool {
 	return s.visit != nil && s.glance && s.of.Ranges[in].Prefix == "" && len(s.of.Ranges[in].Partitions) > 1
 }
 
+// errIDsOutdated: the cached IDs may lack a document that the snapshot has.
+var errIDsOutdated = errors.New("fsm: the cached IDs are newer than the snapshot")
+
+// iterateShort follows the idCache for a scan that needs fewer lookups than a merge would need seeks. Unless the
+// scan is done, it continues at scan.After.
+func (s *snapshot) iterateShort(in int, scan *mvcc.Scan, fn func(api.Document) (more bool)) (done bool, err error) {
+	left := len(scan.Partitions)
+	if scan.Expected == 0 || 2*scan.Expected > left || scan.Prefix != "" || s.lacksIDs(scan.Collection) {
+		return false, nil
+	}
+	err = s.iterateCached(in, scan.After, scan.Reverse, func(_ placement.PartitionID, d *api.Document) bool {
+		s.pace()
+		left--
+		scan.After = d.ID
+		done = !fn(*d)
+		return !done && left > 0
+	})
+	if errors.Is(err, errIDsOutdated) {
+		return false, nil
+	}
+	return done || left > 0, err
+}
+
+// lacksIDs reports whether the IDs that were taken from the cache so far may be incomplete for the snapshot. A drop,
+// a move and an installed Raft snapshot each replace the view.
+func (s *snapshot) lacksIDs(c placement.CollectionID) bool {
+	if s.glance || mutant.On(mutant.IDsAfterDelete) {
+		return false
+	}
+	return s.m.view.Load() != s.before || s.at != 0 && s.m.ids.deletedAfter(c, s.at)
+}
+
 // iterateCached is Iterate with a lookup for each cached ID.
 func (s *snapshot) iterateCached(in int, after string, reverse bool, fn func(placement.PartitionID, *api.Document) (more bool)) error {
 	partitions, err := s.lies(in)
@@ -43,6 +76,9 @@ func (s *snapshot) iterateCached(in int, after string, reverse bool, fn func(pla
 				return err
 			}
 		}
+		if s.lacksIDs(r.Collection) {
+			return errIDsOutdated
+		}
 		left = rest
 		for _, x := range ids {
 			if _, wanted := slices.BinarySearch(partitions, x.Partition); !wanted {
@@ -50,7 +86,7 @@ func (s *snapshot) iterateCached(in int, after string, reverse bool, fn func(pla
 			}
 			var refusal error
 			d, refusal, err = s.get(&ReadKey{Partition: x.Partition, Epoch: s.epochOf(r), Collection: r.Collection, ID: x.ID}, 0)
-			if e, ok := refusal.(*Error); ok && e.Code == api.CodeNotFound {
+			if e, ok := refusal.(*Error); ok && (e.Code == api.CodeNotFound || e.Code == api.CodeVersionNotFound) {
 				continue
 			}
 			if refusal != nil {
@@ -98,19 +134,6 @@ func (s *snapshot) readIDs(c placement.CollectionID, r idRange, reverse bool) (i
 		slices.Reverse(ids)
 	}
 	return ids, rest, nil
-}
-
-// occupied returns those of some partitions in which a collection has rows. Under a later view than v it returns
-// all: the rows that a reader sees may have been removed since, and a partition that has left has no counts.
-func (m *Machine) occupied(v *view, c placement.CollectionID, partitions []placement.PartitionID) []placement.PartitionID {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	if m.view.Load() != v && !mutant.On(mutant.LeftPartitionSkipped) {
-		return partitions
-	}
-	return slices.DeleteFunc(slices.Clone(partitions), func(p placement.PartitionID) bool {
-		return m.counts[countKey{p, c}].rows == 0
-	})
 }
 
 // sampledPartitions is how many partitions IDAfter reads.

@@ -28,7 +28,11 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 	next := *x
 	docs, size := 0, 0
 	keys := &a.room.now
-	for _, p := range a.view.resident() {
+	partitions := a.view.resident()
+	if a.level() >= placement.Level5 && len(partitions) == len(a.view.partitions) { // only owned ones have counts
+		partitions = a.occupied(c.Collection)
+	}
+	for _, p := range partitionsFrom(partitions, x.done) {
 		start, end := spanAfter(a.m.group, p, c.Collection, x.done)
 		if bytes.Compare(start, end) >= 0 {
 			continue
@@ -92,7 +96,14 @@ func (a *applier) hasNoRows(c placement.CollectionID) bool {
 		return true
 	}
 	hasRows := func(p placement.PartitionID) bool { return a.countsOf(countKey{p, c}).rows > 0 }
-	return len(a.view.resident()) == len(a.view.partitions) && !slices.ContainsFunc(a.view.partitions, hasRows)
+	return len(a.view.resident()) == len(a.view.partitions) && !slices.ContainsFunc(a.occupied(c), hasRows)
+}
+
+// partitionsFrom omits the partitions before that of a document, whose key is without the group and may be nil.
+func partitionsFrom(ascending []placement.PartitionID, key []byte) []placement.PartitionID {
+	p, _ := mvcc.PartitionOf(key)
+	first, _ := slices.BinarySearch(ascending, p)
+	return ascending[first:]
 }
 
 // spanAfter returns the keys of a collection in a partition that follow a document, whose key is without the

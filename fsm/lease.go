@@ -307,7 +307,7 @@ func (a *applier) leased(c placement.CollectionID, to hlc.Timestamp) (hlc.Timest
 			case size == 0 && on == 0:
 				superseded, size = a.supersededOfAll()
 			case size == 0:
-				superseded, size = supersededOf(a.view.partitions, c, a.countsOf)
+				superseded, size = supersededOf(a.occupied(c), c, a.countsOf)
 			}
 			within, err := a.keepLease(&l, superseded, size)
 			if err != nil {
@@ -401,7 +401,8 @@ func (m *Machine) Leases() []HeldHistory {
 	for id, l := range v.leases {
 		k, ok := by[id.Collection]
 		if !ok {
-			k.versions, k.size = supersededOf(v.partitions, id.Collection, func(k countKey) counts { return m.counts[k] })
+			total := m.sums.totals[id.Collection]
+			k.versions, k.size = total.superseded()
 			by[id.Collection] = k
 		}
 		// The quota counts from base on, which has every version superseded before the horizon reached the lease.

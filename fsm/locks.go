@@ -36,8 +36,9 @@ type docRef struct {
 // held is a prepared transaction at one partition. It is never changed.
 type held struct {
 	txnKey
-	rec  txn.PreparedRecord
-	size int // of the record
+	rec       txn.PreparedRecord
+	size      int  // of the record
+	groupWide bool // one of its ranges is
 
 	// Room for what most hold of a partition: one document.
 	read   [1]txn.Read
@@ -51,6 +52,7 @@ func newHeld(k txnKey, record []byte) (*held, error) {
 	if err := h.rec.Decode(record); err != nil {
 		return nil, err
 	}
+	h.groupWide = slices.ContainsFunc(h.rec.Ranges, txn.Range.IsGroupWide)
 	return h, nil
 }
 
@@ -74,7 +76,7 @@ type lockTable struct {
 	shared    map[docRef]sharers
 	ranged    []*held // those that hold ranges of more than a document
 	bytes     int     // of the prepared records
-	// writers are the prepared records with intents. A transaction that has scanned has a record in every partition.
+	// writers are the prepared records with intents.
 	writers map[placement.PartitionID][]*held
 }
 
@@ -197,11 +199,13 @@ func (t *lockTable) blocksOther(p placement.PartitionID, c placement.CollectionI
 		}
 	}
 	for _, h := range t.ranged {
-		if h.partition != p || h.id == self {
+		if h.partition != p && !h.groupWide || h.id == self {
 			continue
 		}
 		for i := range h.rec.Ranges {
-			if r := &h.rec.Ranges[i]; r.Collection == c && r.Contains(id) {
+			r := &h.rec.Ranges[i]
+			covers := h.partition == p || r.IsGroupWide() && !mutant.On(mutant.ScanLocksOne)
+			if covers && r.Collection == c && r.Contains(id) {
 				return h
 			}
 		}
@@ -227,7 +231,11 @@ func (t *lockTable) intentIn(p placement.PartitionID, r *txn.Range, self txn.ID)
 	}
 	var first *held
 	var at string
-	for _, h := range t.writers[p] {
+	writers := t.writers[p]
+	if r.IsGroupWide() {
+		writers = slices.Concat(slices.Collect(maps.Values(t.writers))...)
+	}
+	for _, h := range writers {
 		for i := 0; h.id != self && i < len(h.rec.Intents); i++ {
 			if n := &h.rec.Intents[i]; n.Collection == r.Collection && r.Contains(n.ID) && (first == nil || n.ID < at) {
 				first, at = h, n.ID // the first, so that every replica names the same
@@ -442,7 +450,7 @@ func (m *Machine) IntentsIn(s *Range) []Holder {
 	defer m.locks.mu.RUnlock()
 	var out []Holder
 	for _, h := range m.locks.table.prepared {
-		if len(h.rec.Intents) == 0 || s.Partitions != nil && !slices.Contains(s.Partitions, h.partition) {
+		if len(h.rec.Intents) == 0 || !s.liesIn(h.partition) {
 			continue
 		}
 		for i := range h.rec.Intents {

@@ -40,7 +40,7 @@ func TestLockTableFollowsRecords(t *testing.T) {
 	}
 }
 
-// Releasing a range lock does not copy the list of the others, of which a scan adds one for each partition.
+// Releasing a range lock does not copy the list of the others, of which there may be one for each partition.
 func TestRangeLockReleaseAllocatesNothing(t *testing.T) {
 	table := newLockTable()
 	var all []*held

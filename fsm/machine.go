@@ -178,7 +178,7 @@ func (m *Machine) load() error {
 	m.takeTail(&mem.tail, &mem.meta)
 	m.written.reset(mem.meta.applied, mem.view.latestVersion(mem.meta.clock)) // before newest: see mvcc.Newest.Fill
 	m.gaps.reset()
-	m.ids.reset()
+	m.ids.reset(mem.meta.clock)
 	m.images.reset()
 	m.resetResident(mem.meta.clock)
 	if !mutant.On(mutant.NewestOutlives) {
@@ -377,7 +377,7 @@ func (m *Machine) Stats() Stats {
 // Leave has the machine own no partition any more. Its rows are about to be removed, and somebody may
 // still read it: that they are gone must not look like documents that never were.
 func (m *Machine) Leave() {
-	m.ids.reset()
+	m.ids.reset(hlc.Max)
 	m.images.reset()
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -271,6 +271,8 @@ func (a *applier) moveFence(at hlc.Timestamp, m *Move) (api.Code, string, error)
 		return api.CodeStaleEpoch, overDetail, nil
 	case a.m.held.searching() && !mutant.On(mutant.MoveBesideSearch):
 		return api.CodeUnavailable, "a transaction that has searched an index here is not decided", nil
+	case slices.ContainsFunc(a.m.held.ranged, func(h *held) bool { return h.groupWide }) && !mutant.On(mutant.MoveBesideScan):
+		return api.CodeUnavailable, "a transaction that has scanned a collection here is not decided", nil
 	}
 	// What reads were promised up to now is below: the target writes above.
 	if _, err := a.tick(at); err != nil {
@@ -724,6 +726,14 @@ func (m *Machine) Here(applied uint64, partitions ...placement.PartitionID) erro
 		}
 	}
 	return nil
+}
+
+// NoneCame is Here for every partition.
+func (m *Machine) NoneCame(applied uint64) error {
+	if m.view.Load().cameLast <= applied {
+		return nil
+	}
+	return refuse(api.CodeStaleEpoch, fmt.Sprintf("a partition has just come to %s (retry)", m.group))
 }
 
 // Moving says how far a partition's last move is in this group, and its number.

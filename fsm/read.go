@@ -76,14 +76,22 @@ type Range struct {
 	// Reads, if not nil, says that the reader looks at nothing but IDs and the fields at these paths. At a
 	// timestamp ByPartition may then leave other fields out, and versions and times (columns.go).
 	Reads []string
+	// Expected is about how many documents Iterate will be asked for; 0: not known. Without a timestamp, a short
+	// scan may then miss an insert that was not acknowledged when the snapshot was requested.
+	Expected int
 }
 
 func (f *Footprint) covers(k *ReadKey) bool {
 	return slices.ContainsFunc(f.Documents, func(d ReadKey) bool {
 		return d.ID == k.ID && d.Partition == k.Partition && d.Collection == k.Collection
 	}) || slices.ContainsFunc(f.Ranges, func(r Range) bool {
-		return r.Collection == k.Collection && strings.HasPrefix(k.ID, r.Prefix) && (r.Partitions == nil || slices.Contains(r.Partitions, k.Partition))
+		return r.Collection == k.Collection && strings.HasPrefix(k.ID, r.Prefix) && r.liesIn(k.Partition)
 	})
+}
+
+func (r *Range) liesIn(p placement.PartitionID) bool {
+	_, found := slices.BinarySearch(r.Partitions, p) // a long list is in order
+	return found || r.Partitions == nil || slices.Contains(r.Partitions, p)
 }
 
 // Intents are the prepared transactions that are about to write into a footprint
@@ -618,8 +626,11 @@ func (s *snapshot) Iterate(in int, after string, reverse bool, fn func(d api.Doc
 		})
 		return nil
 	}
-	scan.After, scan.Reverse = after, reverse
+	scan.After, scan.Reverse, scan.Expected = after, reverse, s.of.Ranges[in].Expected
 	s.skipEmpty(scan)
+	if done, err := s.iterateShort(in, scan, fn); done || err != nil {
+		return err
+	}
 	return s.reader.Documents(scan, func(id string, row mvcc.Row) bool {
 		s.pace()
 		return fn(s.give(id, &row))

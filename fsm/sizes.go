@@ -11,6 +11,7 @@ import (
 type countSums struct {
 	sizes      map[placement.PartitionID]PartitionSize // without unique entries
 	totals     map[placement.CollectionID]counts
+	occupied   occupancy
 	rows       uint64
 	superseded map[countKey]struct{} // where there are more versions than documents
 }
@@ -19,6 +20,7 @@ func sumCounts(all map[countKey]counts) countSums {
 	s := countSums{
 		sizes:      map[placement.PartitionID]PartitionSize{},
 		totals:     map[placement.CollectionID]counts{},
+		occupied:   occupancy{},
 		superseded: map[countKey]struct{}{},
 	}
 	for k, c := range all {
@@ -29,6 +31,9 @@ func sumCounts(all map[countKey]counts) countSums {
 
 func (s *countSums) replace(k countKey, old, now counts) {
 	s.rows += now.rows - old.rows
+	if old == (counts{}) || now == (counts{}) {
+		s.occupied.set(k, now != counts{})
+	}
 	total := s.totals[k.collection]
 	total.add(counts{docs: now.docs - old.docs, bytes: now.bytes - old.bytes, rows: now.rows - old.rows})
 	if total == (counts{}) {

@@ -382,6 +382,9 @@ func (a *applier) txn(c *Command, r *Result) error {
 			}
 		}
 	}
+	if a.view.awaitsMap(t) {
+		return refused(api.CodeStaleEpoch, "the collection "+movedDetail)
+	}
 	if (t.Prepare != nil || t.Decide != nil || t.Commit != nil) && a.crowded() {
 		return refused(api.CodeUnavailable, crowdedDetail)
 	}

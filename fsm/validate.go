@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -59,7 +60,7 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 			}
 			continue
 		}
-		if no := a.view.staleEntries(r, epoch); no != nil {
+		if no := cmp.Or(a.view.staleEntries(r, epoch), a.view.otherShare(r)); no != nil {
 			return no, nil
 		}
 		if h, id := a.m.held.intentIn(p, r, self); h != nil {
@@ -71,12 +72,12 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 		if r.At < a.view.horizons.Get(r.Collection) {
 			return tooOld(r), nil
 		}
-		id, found, err := a.youngerIn(p, r)
+		id, found, err := a.younger(p, r)
 		if err != nil {
 			return nil, err
 		}
 		if found && !mutant.On(mutant.RangesUnvalidated) {
-			return &txn.Conflict{Code: api.CodeTxnConflict, Collection: r.Collection, ID: id, Detail: "was written since the range around it was read"}, nil
+			return writtenSince(r, id), nil
 		}
 	}
 	for i := range part.Writes {
@@ -458,21 +459,8 @@ func (m *Machine) Verify(parts []PartitionPart, epoch placement.Epoch) (no *txn.
 				}
 				continue
 			}
-			// The horizon rises before anything below it is collected.
-			if rg.At < m.view.Load().horizons.Get(rg.Collection) {
-				return tooOld(rg), nil
-			}
-			start, end := rangeSpan(m.group, p.Partition, rg)
-			if m.written.untouched(start, end, rg.At) {
-				continue
-			}
-			doc, err := r.Younger(start, end, rg.At)
-			if err != nil {
-				return nil, err
-			}
-			if doc != nil {
-				k, err := mvcc.DecodeDocument(mvcc.AppendTime(doc, 0)[groupBytes:])
-				return &txn.Conflict{Code: api.CodeTxnConflict, Collection: rg.Collection, ID: k.ID, Detail: "was written since the range around it was read"}, err
+			if no, err := m.verifyRange(r, p.Partition, rg); no != nil || err != nil {
+				return no, err
 			}
 		}
 	}

@@ -347,7 +347,9 @@ func (a *applier) install(k countKey, id string, next *mvcc.Row, was prior) erro
 		n.docs--
 		n.bytes -= uint64(len(id) + was.size)
 	}
-	if !next.Deleted {
+	if next.Deleted {
+		a.m.ids.noteDelete(k.collection, next.Updated)
+	} else {
 		n.docs++
 		n.bytes += uint64(len(id) + len(next.Body))
 	}

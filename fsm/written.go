@@ -116,6 +116,19 @@ func (w *writtenRows) untouched(start, end []byte, at hlc.Timestamp) bool {
 	return true
 }
 
+// eachAfter visits the rows that may have a version after at. It reports whether the list has all of them.
+func (w *writtenRows) eachAfter(at hlc.Timestamp, visit func(key string)) (known bool) {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	if at < w.floor {
+		return false
+	}
+	for i := len(w.rows) - 1; i >= 0 && w.rows[i].latest > at; i-- {
+		visit(w.rows[i].key)
+	}
+	return true
+}
+
 // rowKeys are keys, one behind the other.
 type rowKeys struct {
 	keys  []byte

@@ -24,6 +24,18 @@ func GroupsForNodes(nodes, replicas int) int {
 	return nodes
 }
 
+// fewPartitions is below how many partitions in a group one more makes it notably larger than others.
+const fewPartitions = 4
+
+// EvenGroups returns how many shard groups to use if so many are wanted. With few partitions for each, it rounds up
+// to a number at which nearly all groups are equal. The limit is one group for each partition.
+func EvenGroups(wanted, partitions int) int {
+	if each := max(partitions/wanted, 1); each < fewPartitions {
+		wanted = (partitions + each - 1) / each
+	}
+	return min(wanted, MaxShards)
+}
+
 // SetAutoGroups sets State.AutoGroups. Under one Request it is done once.
 type SetAutoGroups struct {
 	Request api.RequestID

@@ -21,6 +21,9 @@ const (
 	ringReplicas = 20
 )
 
+// DefaultPartitions is the largest prime for which every partition can have a shard group of its own.
+const DefaultPartitions = 1021
+
 // CheckPartitions refuses a partition count that is no prime, out of range, or
 // that cannot be spread over the shard groups.
 func CheckPartitions(shards, partitions int) error {

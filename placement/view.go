@@ -3,6 +3,7 @@ package placement
 import (
 	"iter"
 	"slices"
+	"sync"
 
 	"github.com/impossibledb/idb/client/api"
 )
@@ -13,6 +14,9 @@ type View struct {
 	*State
 	values Epoch // the last that a unique or global index, or a fenced change of a descriptor, began
 	audits bool  // some collection is audited
+
+	divide  sync.Once
+	byGroup map[GroupID][]PartitionID // set by divide
 }
 
 // NewView returns the view of a state.
@@ -54,6 +58,17 @@ func (v *View) Owner(p PartitionID) GroupID {
 		return 0
 	}
 	return v.Owners[p]
+}
+
+// PartitionsByGroup lists the partitions of every group that has some, ascending. The result is shared and read only.
+func (v *View) PartitionsByGroup() map[GroupID][]PartitionID {
+	v.divide.Do(func() {
+		v.byGroup = make(map[GroupID][]PartitionID, len(v.Groups))
+		for p, g := range v.Owners {
+			v.byGroup[g] = append(v.byGroup[g], PartitionID(p))
+		}
+	})
+	return v.byGroup
 }
 
 // Routed is the map by which groups take writes that were made by an older one: the present

@@ -232,7 +232,7 @@ func (b *lockBook) release(id txn.ID) {
 
 // commits is release for one whose commit has come: if it had locks here, it
 // gets none any more. One that has locked a whole collection keeps its locks until it has
-// ended: its commit reaches one partition after the other.
+// ended: its commit may reach several partitions, one after the other.
 func (b *lockBook) commits(id txn.ID) {
 	if b.count.Load() == 0 {
 		return

@@ -136,6 +136,7 @@ func (g *Group) Look(ctx context.Context, collections []placement.CollectionID) 
 // newest; nil if it is.
 func (g *Group) Verify(ctx context.Context, parts []fsm.PartitionPart, epoch placement.Epoch) (*txn.Conflict, error) {
 	var f fsm.Footprint
+	groupWide := false
 	for i := range parts {
 		p := &parts[i]
 		for _, r := range p.Part.Reads {
@@ -145,7 +146,13 @@ func (g *Group) Verify(ctx context.Context, parts []fsm.PartitionPart, epoch pla
 			if r.Index != 0 {
 				continue
 			}
-			f.Ranges = append(f.Ranges, fsm.Range{Collection: r.Collection, Prefix: r.Prefix, Partitions: []placement.PartitionID{p.Partition}})
+			in := fsm.Range{Collection: r.Collection, Prefix: r.Prefix}
+			if r.IsGroupWide() {
+				groupWide = true
+			} else {
+				in.Partitions = []placement.PartitionID{p.Partition}
+			}
+			f.Ranges = append(f.Ranges, in)
 		}
 	}
 	p := g.begin(0, f)
@@ -166,6 +173,9 @@ func (g *Group) Verify(ctx context.Context, parts []fsm.PartitionPart, epoch pla
 		if err == nil {
 			err = g.machine.Here(p.applied, parts[i].Partition)
 		}
+	}
+	if err == nil && groupWide {
+		err = g.machine.NoneCame(p.applied)
 	}
 	return no, err
 }

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -90,6 +91,9 @@ func PartLen(p *Part) int {
 	for i := range p.Ranges {
 		r := &p.Ranges[i]
 		n += 5 + 8 + 3*3 + len(r.Prefix) + len(r.From) + len(r.To) + 8
+		if r.IsGroupWide() {
+			n += len(groupMark) + 10 + 5
+		}
 	}
 	for i := range p.Writes {
 		w := &p.Writes[i]
@@ -160,6 +164,9 @@ func appendReads(dst []byte, reads []Read) []byte {
 	return dst
 }
 
+// groupMark introduces Range.Group. It would otherwise begin a range of an index of collection 0, which does not exist.
+var groupMark = []byte{0, 0}
+
 func appendRanges(dst []byte, ranges []Range) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(ranges)))
 	for i := range ranges {
@@ -170,6 +177,11 @@ func appendRanges(dst []byte, ranges []Range) []byte {
 			dst = field.AppendBytes(field.AppendBytes(append(dst, r.Traits), r.From), r.To)
 			dst = binary.BigEndian.AppendUint64(dst, uint64(r.At))
 			continue
+		}
+		if r.IsGroupWide() {
+			dst = append(dst, groupMark...)
+			dst = binary.AppendUvarint(dst, uint64(r.Group.Epoch))
+			dst = binary.AppendUvarint(dst, uint64(r.Group.Partitions))
 		}
 		dst = binary.AppendUvarint(dst, uint64(r.Collection))
 		dst = field.AppendBytes(dst, r.Prefix)
@@ -254,8 +266,9 @@ func (r *Reader) ranges() []Range {
 	}
 	ranges := make([]Range, 0, n)
 	for range n {
+		group := r.share()
 		c := placement.CollectionID(r.Uvarint32())
-		if c == 0 {
+		if c == 0 && group == (Share{}) {
 			keys := Range{
 				Collection: placement.CollectionID(r.Uvarint32()), Index: placement.IndexID(r.Uvarint32()), Traits: r.U8(),
 				From: r.Text(MaxIndexKey), To: r.Text(MaxIndexKey), At: r.Time(),
@@ -266,9 +279,24 @@ func (r *Reader) ranges() []Range {
 			ranges = append(ranges, keys)
 			continue
 		}
-		ranges = append(ranges, Range{Collection: c, Prefix: r.Text(api.MaxIDBytes), From: r.Text(api.MaxIDBytes), To: r.Text(api.MaxIDBytes), At: r.Time()})
+		ranges = append(ranges, Range{
+			Collection: c, Prefix: r.Text(api.MaxIDBytes), From: r.Text(api.MaxIDBytes), To: r.Text(api.MaxIDBytes), At: r.Time(), Group: group,
+		})
 	}
 	return ranges
+}
+
+// share reads Range.Group, if it comes next.
+func (r *Reader) share() Share {
+	if !bytes.HasPrefix(r.B, groupMark) {
+		return Share{}
+	}
+	r.Take(len(groupMark))
+	s := Share{Epoch: placement.Epoch(r.Uvarint()), Partitions: r.Uvarint32()}
+	if s.Partitions == 0 {
+		r.Fail(errors.New("a range of a group without partitions"))
+	}
+	return s
 }
 
 // Check refuses a part that could be written, and not be read again.

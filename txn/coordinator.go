@@ -75,6 +75,9 @@ type Spec struct {
 	// Exclusive, with Parallel, is for a transaction whose parts may differ between attempts. The participants
 	// prepare only after this coordinator has staged the transaction itself, so all parts are from one attempt.
 	Exclusive bool
+	// FirstVotes, without Parallel, is for a transaction whose read locks may differ between attempts. A repeated
+	// vote does not count, because it may be for another attempt's part.
+	FirstVotes bool
 }
 
 type phase uint8
@@ -255,7 +258,7 @@ func (c *Coordinator) vote(p placement.PartitionID, a Answer) []Message {
 	if p == c.spec.Home && a.Decided() {
 		return c.decision(Message{Step: Decide, To: p}, a)
 	}
-	if a.State != Prepared {
+	if a.State != Prepared || a.Duplicate && c.spec.FirstVotes && !mutant.On(mutant.ScanAttemptsMixed) {
 		c.why = a.Conflict
 		// Otherwise somebody was here before, and home knows what came of it.
 		return c.abort()

@@ -76,7 +76,20 @@ type Range struct {
 	// the index's documents when it was searched.
 	Index  placement.IndexID
 	Traits uint8
+
+	// Group, unless it is zero, extends a range of IDs to all partitions of the participant's shard group. It needs
+	// cluster level 5.
+	Group Share
 }
+
+// Share identifies the partitions that one placement map gives to a shard group.
+type Share struct {
+	Epoch      placement.Epoch
+	Partitions uint32 // how many
+}
+
+// IsGroupWide reports whether a range of IDs lies in all partitions of a shard group.
+func (r Range) IsGroupWide() bool { return r.Group.Partitions != 0 }
 
 // Contains says whether a document of the range's collection lies in it.
 func (r *Range) Contains(id string) bool {

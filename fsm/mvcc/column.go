@@ -131,8 +131,8 @@ func (m *ColumnMemory) Get(k ColumnKey) *Column {
 	return c.Column
 }
 
-// maxNotedReads bounds the keys that a ColumnMemory remembers, at about 1 MiB. It then forgets all.
-const maxNotedReads = 1 << 16
+// maxNotedReads bounds the keys that a ColumnMemory remembers, at about 4 MiB. It then forgets all.
+const maxNotedReads = 1 << 18
 
 var columnSeed = maphash.MakeSeed()
 

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
@@ -16,6 +17,9 @@ const (
 	partitionReadAhead = 16 << 10
 )
 
+// maxFirstFill bounds the documents that a partition reads ahead on the strength of Scan.Expected.
+const maxFirstFill = 12
+
 // queue is the next documents of one partition. All queues of a scan share an iterator, so filling
 // one costs a seek. Each fill reads as many documents as all before it: a long scan seeks rarely, and
 // a short one reads little in vain.
@@ -27,6 +31,7 @@ type queue struct {
 	head   int // in docs
 	bodies []byte
 	filled int // documents so far
+	first  int // documents of the first fill, besides one
 	// left: the last of docs did not fit, and its body is still in the engine.
 	left, ended bool
 }
@@ -45,7 +50,7 @@ func (q *queue) fill(reverse bool, maxBytes int) error {
 		q.lower, q.doc = immediateSuccessor(q.lower[:0], q.doc), q.doc[:0]
 	}
 	q.docs, q.head, q.bodies, q.left = q.docs[:0], 0, q.bodies[:0], false
-	for !q.ended && !q.left && len(q.docs) < max(1, q.filled) {
+	for !q.ended && !q.left && len(q.docs) < cmp.Or(q.filled, 1+q.first) {
 		more, err := q.next(reverse)
 		if q.ended = !more; err != nil || !more {
 			return err
@@ -91,6 +96,7 @@ func (r *Reader) LocatedDocuments(s *Scan, fn func(LocatedID, *Row) (more bool))
 	for i, p := range s.Partitions {
 		q := &all[i]
 		q.r, q.it, q.partition = r, it, p
+		q.first = min((s.Expected+s.Expected/2)/len(s.Partitions), maxFirstFill)
 		q.open(s, p)
 		if err := q.fill(s.Reverse, share); err != nil {
 			return err

@@ -20,6 +20,7 @@ type Scan struct {
 	Before     string // only IDs below this one; empty: up to the end
 	Reverse    bool
 	At         hlc.Timestamp // 0: the newest versions
+	Expected   int           // about how many documents a merge will be asked for; 0: not known
 }
 
 // span is the scan's part of one partition: [lower, upper).

@@ -7,18 +7,19 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/headroom"
+	"github.com/impossibledb/idb/placement"
 )
 
 // slabBytes is how much memory a chunk allocates for bodies at a time.
 const slabBytes = 64 << 10
 
-// Chunk reads the next documents of the span in ID order. The page has a Cursor of one byte if more follow.
+// Chunk reads the next documents of the span. The page has a Cursor of one byte if more follow.
 func (q *Span) Chunk(ctx context.Context, s fsm.Snapshot) (*api.ScanPage, error) {
 	page := &api.ScanPage{Time: uint64(q.At)}
 	limit, maxBytes, size := cmp.Or(q.Limit, 1000), cmp.Or(q.MaxBytes, defaultBytes), 0
 	var slab []byte
 	var denied error
-	err := s.Iterate(0, q.After, q.Reverse, func(d api.Document) bool {
+	err := q.iterate(s, func(d api.Document) bool {
 		if len(page.Docs) == limit || size >= maxBytes {
 			page.Cursor = []byte{1}
 			return false
@@ -43,4 +44,11 @@ func (q *Span) Chunk(ctx context.Context, s fsm.Snapshot) (*api.ScanPage, error)
 	})
 	page.Cost = api.Cost{Groups: 1, Keys: s.Cost().Rows, Docs: uint64(len(page.Docs)), Bytes: uint64(size), ReadVersion: uint64(q.At)}
 	return page, cmp.Or(err, denied)
+}
+
+func (q *Span) iterate(s fsm.Snapshot, fn func(api.Document) (more bool)) error {
+	if !q.ByPartition {
+		return s.Iterate(0, q.After, q.Reverse, fn)
+	}
+	return s.ByPartition(0, "", q.After, func(_ placement.PartitionID, d *api.Document) bool { return fn(*d) })
 }

@@ -34,7 +34,7 @@ func (q *Span) GroupID() placement.GroupID { return q.Group }
 
 // AppendPeer appends the span's encoding.
 func (q *Span) AppendPeer(b []byte) []byte {
-	b = appendNumbers(append(b, version), uint64(q.Group), uint64(q.In.Epoch), uint64(q.In.Collection), uint64(packFlags(q.Reverse, q.NoBody)),
+	b = appendNumbers(append(b, version), uint64(q.Group), uint64(q.In.Epoch), uint64(q.In.Collection), uint64(packFlags(q.Reverse, q.NoBody, q.ByPartition)),
 		uint64(q.Limit), uint64(q.MaxBytes), uint64(q.At), uint64(len(q.In.Partitions)))
 	for _, p := range q.In.Partitions {
 		b = appendNumbers(b, uint64(p))
@@ -46,7 +46,7 @@ func (q *Span) AppendPeer(b []byte) []byte {
 func (q *Span) DecodePeer(b []byte) error {
 	d := newReader(b)
 	q.Group, q.In.Epoch, q.In.Collection = placement.GroupID(d.Uvarint32()), placement.Epoch(d.Uvarint()), placement.CollectionID(d.Uvarint32())
-	unpackFlags(byte(d.Uvarint()), &q.Reverse, &q.NoBody)
+	unpackFlags(byte(d.Uvarint()), &q.Reverse, &q.NoBody, &q.ByPartition)
 	q.Limit, q.MaxBytes, q.At = int(min(d.Uvarint(), MaxChunkDocs)), int(min(d.Uvarint(), 2*defaultBytes)), hlc.Timestamp(d.Uvarint())
 	q.In.Partitions = make([]placement.PartitionID, d.Count(1, len(d.B))) // never nil, which would mean all
 	for i := range q.In.Partitions {

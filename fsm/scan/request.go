@@ -22,7 +22,7 @@ import (
 const (
 	MaxKeys       = 1000    // documents that it looks up by ID
 	MaxFirst      = 100_000 // documents that a find returns
-	MaxChunkDocs  = 2_000   // documents that a chunk has
+	MaxChunkDocs  = 10_000  // documents that a chunk has
 	MaxAggregated = 8 << 20 // of distinct values, or query.Groups.Weight, after which it ends
 
 	defaultExamined = 20_000
@@ -42,14 +42,16 @@ var UsesScanCache = true
 
 // Span is a range of one group's documents. Alone, it requests a chunk or a count.
 type Span struct {
-	Group    placement.GroupID
-	In       fsm.Range
-	At       hlc.Timestamp // 0: now
-	After    string        // only IDs above this one (below it, in reverse)
-	Reverse  bool
-	NoBody   bool
-	Limit    int // documents of a chunk; 0: 1000
-	MaxBytes int // of IDs and bodies, which the last document may exceed; 0: defaultBytes
+	Group   placement.GroupID
+	In      fsm.Range
+	At      hlc.Timestamp // 0: now
+	After   string        // only IDs above this one (below it, in reverse)
+	Reverse bool
+	NoBody  bool
+	// ByPartition orders a chunk by partition and then by ID. After is in the first partition. It needs cluster level 5.
+	ByPartition bool
+	Limit       int // documents of a chunk; 0: 1000
+	MaxBytes    int // of IDs and bodies, which the last document may exceed; 0: defaultBytes
 }
 
 // Query is the parsed parts of a find.
@@ -141,6 +143,9 @@ func (q *Request) Footprint() fsm.Footprint {
 	}
 	in := q.In
 	in.Reads = q.columns()
+	if q.At != 0 && !q.aggregates() && q.First < len(in.Partitions) { // a longer scan reads windows
+		in.Expected = q.First
+	}
 	return fsm.Footprint{Ranges: []fsm.Range{in}}
 }
 

@@ -13,8 +13,6 @@ const (
 	busyApply = 0.8
 	// busyGroupsPerNode is up to how many groups a busy Apply adds. With more, the nodes are the limit.
 	busyGroupsPerNode = 4
-	// partitionsPerGroup is how many partitions a group keeps at least, so that groups can be about equal.
-	partitionsPerGroup = 2
 )
 
 // Grower decides when a cluster with AutoGroups gets more shard groups. Like a Balancer, it has no state that
@@ -40,7 +38,9 @@ func NewGrower(o Options) *Grower { return &Grower{o: o.withDefaults()} }
 // groups for a whole window, and nil otherwise.
 func (g *Grower) Step(now time.Time, v *placement.View, reports []*Report) (*placement.Command, string) {
 	groups, reason := g.needed(v, reports, g.busiest(now, reports))
-	groups = min(groups, placement.MaxShards, int(v.Partitions())/partitionsPerGroup)
+	if groups > len(v.Groups) {
+		groups = placement.EvenGroups(groups, int(v.Partitions()))
+	}
 	if !v.AutoGroups || groups <= len(v.Groups) || !isSettled(v) {
 		g.wanted = time.Time{}
 		return nil, ""

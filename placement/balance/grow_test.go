@@ -17,14 +17,15 @@ func TestGrower(t *testing.T) {
 		busy          float64 // share of the time in Apply
 		want          int
 	}{
-		"small":              {nodes: 3, groups: 1, gib: 15, busy: 0.7, want: 1},
-		"more nodes":         {nodes: 5, groups: 1, want: 5},
-		"large":              {nodes: 3, groups: 2, gib: 33, want: 4},
-		"busy":               {nodes: 3, groups: 1, busy: 0.9, want: 2},
-		"busy on every node": {nodes: 3, groups: 12, busy: 0.9, want: 12},
-		"few partitions":     {nodes: 3, groups: 10, gib: 1000, want: 15},
-		"fixed":              {nodes: 5, groups: 1, gib: 100, fixed: true, want: 1},
-		"a node is down":     {nodes: 5, groups: 1, down: true, want: 1},
+		"small":               {nodes: 3, groups: 1, gib: 15, busy: 0.7, want: 1},
+		"more nodes":          {nodes: 5, groups: 1, want: 5},
+		"large":               {nodes: 3, groups: 2, gib: 33, want: 4},
+		"busy":                {nodes: 3, groups: 1, busy: 0.9, want: 2},
+		"busy on every node":  {nodes: 3, groups: 12, busy: 0.9, want: 12},
+		"few partitions":      {nodes: 3, groups: 10, gib: 1000, want: 31},
+		"two partitions each": {nodes: 3, groups: 6, gib: 100, want: 16},
+		"fixed":               {nodes: 5, groups: 1, gib: 100, fixed: true, want: 1},
+		"a node is down":      {nodes: 5, groups: 1, down: true, want: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			x := newModel(t, 1, tc.nodes, tc.groups, 31, Options{})

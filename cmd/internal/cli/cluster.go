@@ -94,13 +94,13 @@ addresses. For --leaders, see idb cluster leaders --help.
 
 Examples:
   idb cluster init --nodes 127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420
-  idb cluster init --nodes h1:7400,h2:7400,h3:7400 --shards 16 --partitions 1021
+  idb cluster init --nodes h1:7400,h2:7400,h3:7400 --shards 16
   idb cluster init --nodes h1:7400,h2:7400,h3:7400 --leaders together`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "nodes", Usage: "`HOST:PORT,...`: client addresses of all nodes"},
 			&cli.UintFlag{Name: "shards", Usage: "`N`: fixed number of shard groups", DefaultText: "automatic"},
 			&cli.UintFlag{Name: "replicas", Usage: "`N`: replicas per shard group", DefaultText: "3, or the number of nodes if fewer"},
-			&cli.UintFlag{Name: "partitions", Usage: "`PRIME`: number of partitions", Value: 271},
+			&cli.UintFlag{Name: "partitions", Usage: "`PRIME`: number of partitions", Value: placement.DefaultPartitions},
 			&cli.StringFlag{Name: "leaders", Usage: "`POLICY`: leader placement, spread or together", Value: client.LeadersSpread.String()},
 			&cli.DurationFlag{Name: "timeout", Usage: "`DURATION`: time limit for the command (IDB_TIMEOUT)", DefaultText: initPatience.String()},
 			outputFlag("text"),

@@ -17,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/fsm/vfs"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/admin"
 )
 
@@ -33,7 +34,7 @@ type DevConfig struct {
 	Shards int
 	// AutoGroups forms one shard group instead, and lets the cluster add more.
 	AutoGroups bool
-	// Partitions is a prime. Zero means 271.
+	// Partitions is a prime. Zero means placement.DefaultPartitions.
 	Partitions int
 	// Node is what every node starts from; its ID, directory and addresses are
 	// set here.
@@ -95,7 +96,7 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 	if cfg.AutoGroups {
 		cfg.Shards = 0
 	}
-	cfg.Partitions = cmp.Or(cfg.Partitions, 271)
+	cfg.Partitions = cmp.Or(cfg.Partitions, placement.DefaultPartitions)
 	d := &Dev{fatal: make(chan error, 1), done: make(chan struct{})}
 	defer func() {
 		if err != nil {

@@ -26,7 +26,7 @@ func (s Spec) groups(nodes int) int {
 	if s.Shards != 0 {
 		return int(s.Shards)
 	}
-	return max(1, min(placement.GroupsForNodes(nodes, int(s.Replicas)), int(s.Partitions)))
+	return max(1, placement.EvenGroups(placement.GroupsForNodes(nodes, int(s.Replicas)), int(s.Partitions)))
 }
 
 func (s Spec) check(nodes int) error {

@@ -83,8 +83,7 @@ func (t *Transaction) DependOn(l *Lookups) {
 	t.lookups, t.exclusive = append(t.lookups, l), true
 	for _, s := range l.searches {
 		if !mutant.On(mutant.LookupUnread) {
-			part := t.Part(s.partition)
-			part.Ranges = append(part.Ranges, s.Range)
+			t.addRange(s.partition, s.Range)
 		}
 	}
 	t.items += len(l.searches)

@@ -267,7 +267,7 @@ func (t *Transaction) enforceReferences(ctx context.Context, v *placement.View, 
 		r.byKey[d.key] = d
 	}
 	var deleted []docKey
-	for _, p := range t.partitions() {
+	for _, p := range t.Parts.partitions() {
 		for _, w := range t.Parts[p].Writes {
 			if unique.IsEntries(w.Collection) {
 				continue

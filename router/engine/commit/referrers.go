@@ -118,9 +118,7 @@ func (r *references) dependOn(coll *placement.Collection, page *api.FindPage) {
 func dependence(v *placement.View, coll *placement.Collection, page *api.FindPage, omit func(id string) bool) (all []search) {
 	at := hlc.Timestamp(page.Time)
 	if !page.Narrow { // it has scanned, or was too large to name what it has read
-		for p := range v.Owners {
-			all = append(all, search{placement.PartitionID(p), txn.Range{Collection: coll.ID, At: at}})
-		}
+		all = append(all, search{everyPartition, txn.Range{Collection: coll.ID, At: at}})
 	}
 	for _, s := range page.Searches {
 		all = append(all, search{placement.PartitionID(s.Partition), searchRange(coll, &s)})
@@ -160,8 +158,8 @@ func (r *references) addSearches() {
 		r.widenSearches()
 	}
 	for _, s := range r.searches {
-		if part := r.t.Part(s.partition); !mutant.On(mutant.ReferrersUnprotected) {
-			part.Ranges = append(part.Ranges, s.Range)
+		if !mutant.On(mutant.ReferrersUnprotected) {
+			r.t.addRange(s.partition, s.Range)
 		}
 	}
 	r.t.items += len(r.searches)

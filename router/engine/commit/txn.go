@@ -41,11 +41,6 @@ const (
 	cleanupTimeout = 5 * time.Second
 	// maxStaged bounds the other participants of a parallel commit. Recovery of a staged transaction queries them all.
 	maxStaged = 16
-	// maxSpread bounds the bytes of a transaction's all-partition ranges, times the partition count: each
-	// partition receives them and stores them while the transaction is prepared. rangeBytes is the memory of a
-	// range without its bounds.
-	maxSpread  = 512 << 20
-	rangeBytes = 100
 	// maxCoordinators bounds the transactions that this node coordinates.
 	maxCoordinators = 20_000
 )
@@ -219,7 +214,9 @@ type Transaction struct {
 	built       placement.Epoch
 	names       map[placement.CollectionID]string
 	By          audit.By // the actor, for audited collections
-	Parts       map[placement.PartitionID]*txn.Part
+	Parts       participants
+	scans       []txn.Range  // in every partition
+	sent        participants // by Run: Parts with the scans
 	Coordinator placement.PartitionID
 	writes      int
 	bytes       uint64
@@ -271,7 +268,7 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 	}()
 	switch {
 	case e != nil:
-	case len(t.Parts) == 0:
+	case len(t.Parts) == 0 && !t.HasScanned():
 		a.At, e = t.readTimestamp(ctx)
 	case t.rejection != nil:
 		a, e = t.unlessCommitted(ctx, cmp.Or(t.CheckLookups(ctx), t.rejection))
@@ -316,7 +313,7 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 func (t *Transaction) mayHideStaleRead(c *txn.Conflict) bool {
 	switch c.Code {
 	case api.CodeNotFound, api.CodeAlreadyExists, api.CodeVersionConflict, api.CodeUpdateFailed:
-		return len(t.Parts) > 1 && slices.ContainsFunc(t.req.Collections, func(c api.TxnCollection) bool {
+		return len(t.sent) > 1 && slices.ContainsFunc(t.req.Collections, func(c api.TxnCollection) bool {
 			return len(c.Reads)+len(c.Ranges)+len(c.Searches) > 0
 		})
 	}
@@ -384,8 +381,6 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 	noCoordinator := true
 	var docs []*evaluatedDoc
 	var inserts []insertion
-	var everywhere []txn.Range
-	partitions, spread := 0, 0 // of everywhere
 	for i := range t.req.Collections {
 		c := &t.req.Collections[i]
 		v, coll, e := t.collection(ctx, c)
@@ -421,21 +416,13 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 				return api.Refuse(api.CodeBadID, "%s: a range's bounds are longer than %d bytes or not UTF-8", c.Name, v.Level.MaxIDBytes())
 			}
 			rg := txn.Range{Collection: coll.ID, Prefix: g.Prefix, From: g.From, To: g.To, At: hlc.Timestamp(g.At)}
+			p := everyPartition
 			if g.From == g.To && g.From != "" { // a single document that did not exist
-				part := t.Part(router.PartitionOf(v, coll, g.From))
-				part.Ranges = append(part.Ranges, rg)
-				continue
+				p = router.PartitionOf(v, coll, g.From)
+			} else if sep := coll.Options.Separator; sep != "" && strings.Contains(g.Prefix, sep) {
+				p = router.PartitionOf(v, coll, g.Prefix)
 			}
-			if sep := coll.Options.Separator; sep != "" && strings.Contains(g.Prefix, sep) {
-				part := t.Part(router.PartitionOf(v, coll, g.Prefix))
-				part.Ranges = append(part.Ranges, rg)
-				continue
-			}
-			everywhere, partitions = append(everywhere, rg), len(v.Owners)
-			spread += (rangeBytes + len(g.Prefix) + len(g.From) + len(g.To)) * partitions
-			if spread > maxSpread {
-				return api.Refuse(api.CodeTooManyItems, "%s: the transaction has read %d ranges or more that lie in all %d partitions, which is too much to check (split it, or read ranges within the collection's separator)", c.Name, len(everywhere), partitions)
-			}
+			t.addRange(p, rg)
 		}
 		for j := range c.Searches {
 			x := &c.Searches[j]
@@ -497,13 +484,8 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 		}
 		docs = append(docs, more...)
 	}
-	for p := range partitions {
-		part := t.Part(placement.PartitionID(p))
-		if part.Ranges == nil {
-			part.Ranges = slices.Clip(everywhere) // the usual case: partitions share the slice
-		} else {
-			part.Ranges = append(part.Ranges, everywhere...)
-		}
+	if e := t.checkScans(r.Opts.Placement.View()); e != nil {
+		return e
 	}
 	if e := t.renamed(r.Opts.Placement.View()); e != nil && t.writes == 0 {
 		return e
@@ -543,22 +525,12 @@ func (t *Transaction) Part(p placement.PartitionID) *txn.Part {
 	return t.Parts[p]
 }
 
-// partitions returns the participants in order.
-func (t *Transaction) partitions() []placement.PartitionID {
-	ps := make([]placement.PartitionID, 0, len(t.Parts))
-	for p := range t.Parts {
-		ps = append(ps, p)
-	}
-	slices.Sort(ps)
-	return ps
-}
-
 // ObserveClocks advances this node's clock to those of the participating groups. A group that reports the
 // transaction as expired may be far ahead, and the client derives its next ID from this node's clock.
 func (t *Transaction) ObserveClocks(ctx context.Context) {
 	v := t.r.Opts.Placement.View()
 	var groups []placement.GroupID
-	for p := range t.Parts {
+	for p := range t.withScans(v) {
 		if g := v.Owner(p); !slices.Contains(groups, g) {
 			groups = append(groups, g)
 		}
@@ -625,7 +597,8 @@ type txnEnd struct {
 // transaction in one group commits in one log entry if it fits.
 func (t *Transaction) Run(ctx context.Context) (txn.Answer, *api.Error) {
 	v := t.r.Opts.Placement.View()
-	ps := t.partitions()
+	t.sent = t.withScans(v)
+	ps := t.sent.partitions()
 	groups := map[placement.GroupID]struct{}{}
 	for _, p := range ps {
 		groups[v.Owner(p)] = struct{}{}
@@ -667,7 +640,7 @@ func (t *Transaction) Run(ctx context.Context) (txn.Answer, *api.Error) {
 func (t *Transaction) commandBytes(ps []placement.PartitionID) (whole, largest int) {
 	head := (&fsm.Command{Txn: &fsm.Txn{Request: t.Request, Prepare: &fsm.Prepare{}}}).EncodedLen() + 5*len(ps)
 	for _, p := range ps {
-		n := txn.PartLen(t.Parts[p])
+		n := txn.PartLen(t.sent[p])
 		whole, largest = whole+n, max(largest, n)
 	}
 	return head + whole, head + largest
@@ -686,7 +659,7 @@ func (t *Transaction) outcomeLost() *api.Error {
 func (t *Transaction) oneGroup(ctx context.Context, ps []placement.PartitionID) (txn.Answer, *api.Error) {
 	x := &fsm.Txn{ID: t.ID, Partition: t.Coordinator, Commit: &fsm.Commit{}, Request: t.Request}
 	for _, p := range ps {
-		x.Commit.Parts = append(x.Commit.Parts, fsm.PartitionPart{Partition: p, Part: *t.Parts[p]})
+		x.Commit.Parts = append(x.Commit.Parts, fsm.PartitionPart{Partition: p, Part: *t.sent[p]})
 	}
 	ctx, cancel := context.WithTimeout(ctx, t.left()+time.Second)
 	defer cancel()
@@ -738,7 +711,7 @@ func (t *Transaction) acrossGroups(ctx context.Context, ps []placement.Partition
 // Prepare may wait for an older transaction, which is the session's previous write. Only two attempts of one
 // write can then wait for each other, until the lock timeout.
 func (t *Transaction) onlySessionRecord(p placement.PartitionID) bool {
-	part := t.Parts[p]
+	part := t.sent[p]
 	return len(part.Reads)+len(part.Ranges) == 0 && len(part.Writes) == 1 && t.names[part.Writes[0].Collection] == api.SessionRecords
 }
 
@@ -769,8 +742,9 @@ func (t *Transaction) Verify(ctx context.Context) *api.Error {
 		}
 		var requests []*validation
 		last := map[placement.GroupID]*validation{}
-		for _, p := range t.partitions() {
-			g, part := v.Owner(p), *t.Parts[p]
+		parts := t.withScans(v)
+		for _, p := range parts.partitions() {
+			g, part := v.Owner(p), *parts[p]
 			if t.refs != nil { // only a commit requires the targets of references
 				part.Reads = slices.DeleteFunc(slices.Clone(part.Reads), func(r txn.Read) bool { return r.At == txn.Exists })
 			}

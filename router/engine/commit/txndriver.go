@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -45,10 +46,12 @@ type inFlight struct {
 func newTxnDriver(t *Transaction, ps []placement.PartitionID, unknown bool, ended chan<- txnEnd) *txnDriver {
 	d := &txnDriver{t: t, unknown: unknown, ended: ended, others: slices.DeleteFunc(ps, func(p placement.PartitionID) bool { return p == t.Coordinator })}
 	exclusive := t.exclusive && t.Request == nil // each attempt of a single write has its own ID
-	t.Ordered = t.Ordered && !exclusive
+	// A scan locks many partitions in one step, so no order of the steps prevents a deadlock.
+	t.Ordered = t.Ordered && !exclusive && !t.HasScanned()
+	staged := !t.LocksFirst && !t.locked() && t.Request == nil && len(d.others) <= maxStaged && !t.HasScanned()
 	d.c = txn.NewCoordinator(txn.Spec{
 		ID: t.ID, Home: t.Coordinator, Deadline: t.deadline, Ordered: t.Ordered, Participants: slices.Clone(d.others),
-		Parallel: exclusive || !t.LocksFirst && !t.locked() && t.Request == nil && len(d.others) <= maxStaged, Exclusive: exclusive,
+		Parallel: exclusive || staged, Exclusive: exclusive, FirstVotes: t.HasScanned() && !exclusive && t.Request == nil,
 	})
 	return d
 }
@@ -114,7 +117,7 @@ func (d *txnDriver) take(batch ...inFlight) {
 		case x.s.err == nil:
 			next = append(next, d.c.Answer(x.m, x.s.answer)...)
 		case errors.As(x.s.err, &back) && x.m.Step == txn.Prepare:
-			next = append(next, d.c.Answer(x.m, txn.Answer{Conflict: blockedBy(d.t.Parts[x.m.To], back.Rival)})...)
+			next = append(next, d.c.Answer(x.m, txn.Answer{Conflict: blockedBy(d.t.sent[x.m.To], back.Rival)})...)
 		default:
 			d.attempt++
 			d.c.Lost(x.m)
@@ -247,17 +250,17 @@ func (d *txnDriver) stepLocked(m txn.Message) *step {
 	case txn.Prepare:
 		s.free, s.built = d.t.Ordered, d.t.built
 		s.x = &fsm.Txn{ID: d.t.ID, Partition: m.To, Prepare: &fsm.Prepare{
-			Home: d.t.Coordinator, Deadline: d.t.deadline, Born: d.t.Born, Part: *d.t.Parts[m.To],
+			Home: d.t.Coordinator, Deadline: d.t.deadline, Born: d.t.Born, Part: *d.t.sent[m.To],
 		}}
 		if m.To == d.t.Coordinator {
 			s.x.Prepare.Participants = d.others
 			// Steps for one group share their flags, so the record must be alone in its group.
-			s.free = s.free || d.t.Groups == len(d.t.Parts) && d.t.onlySessionRecord(m.To)
+			s.free = s.free || d.t.Groups == len(d.t.sent) && d.t.onlySessionRecord(m.To)
 		}
 	case txn.Decide:
 		s.built = d.t.built
 		s.x = &fsm.Txn{ID: d.t.ID, Partition: m.To, Request: d.t.Request, Decide: &fsm.Decide{
-			MaxP: m.At, Participants: d.others, Part: *d.t.Part(d.t.Coordinator),
+			MaxP: m.At, Participants: d.others, Part: *cmp.Or(d.t.sent[m.To], &txn.Part{By: d.t.By}),
 		}}
 	default:
 		s.x = fsm.MessageTxn(d.t.ID, m)

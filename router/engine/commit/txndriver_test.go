@@ -113,10 +113,14 @@ func testDriverManyPartitions(t *testing.T) {
 
 // What a transaction has read and writes in one group may be more than one command takes. Then the
 // group's partitions prepare one by one.
-func TestCommitTooLongForOneCommand(t *testing.T) { InVirtualTime(t, testCommitTooLongForOneCommand) }
+func TestCommitTooLongForOneCommand(t *testing.T) {
+	for _, level := range []placement.Level{placement.Level4, placement.LatestLevel} {
+		InVirtualTime(t, func(t *testing.T) { testCommitTooLongForOneCommand(t, level) })
+	}
+}
 
-func testCommitTooLongForOneCommand(t *testing.T) {
-	c := NewFakeCluster(t, 1, 1)
+func testCommitTooLongForOneCommand(t *testing.T, level placement.Level) {
+	c := NewClusterAtLevel(t, 1, 1, level)
 	c.Put("n1", "users", "a", M{})
 	r := c.Nodes["n1"].Router
 	req := several(c)
@@ -134,7 +138,7 @@ func testCommitTooLongForOneCommand(t *testing.T) {
 	}
 
 	// The same, if nothing is written and another node leads the group.
-	other := NewFakeCluster(t, 2, 1)
+	other := NewClusterAtLevel(t, 2, 1, level)
 	other.Put("n1", "users", "a", M{})
 	other.Groups[1].SetLeader("n1")
 	read := &api.CommitRequest{ID: other.RequestID(), Collections: []api.TxnCollection{{Name: "users", Number: users.Number}}}
@@ -163,25 +167,6 @@ func testCommitTooLongForOneCommand(t *testing.T) {
 	}
 	if _, e := Component[*Committer](r).Commit(t.Context(), req); e == nil || e.Code != api.CodeFrameTooLarge {
 		t.Errorf("a part that is too long: %v", e)
-	}
-}
-
-// A range without a separator lies in every partition. So a request with many of them may mean far more
-// than it holds, and is refused before it takes memory.
-func TestCommitManyRangesOfManyPartitions(t *testing.T) {
-	c := NewSizedCluster(t, 1, 1, 1, 10_007)
-	c.Put("n1", "users", "a", M{})
-	req := several(c)
-	req.Collections[0].Writes = nil
-	for i := range 500 {
-		req.Collections[0].Ranges = append(req.Collections[0].Ranges, api.TxnRange{Prefix: fmt.Sprintf("%0100d", i), At: uint64(c.Clock.Now())})
-	}
-	if _, e := Component[*Committer](c.Nodes["n1"].Router).Commit(t.Context(), req); e == nil || e.Code != api.CodeTooManyItems {
-		t.Errorf("500 ranges in each of 10,007 partitions: %v", e)
-	}
-	req.Collections[0].Ranges = req.Collections[0].Ranges[:10]
-	if _, e := Component[*Committer](c.Nodes["n1"].Router).Commit(t.Context(), req); e != nil {
-		t.Errorf("10 ranges in each of 10,007 partitions: %v", e)
 	}
 }
 
@@ -308,7 +293,8 @@ func TestDriverForgotten(t *testing.T) {
 		tx.Part(0)
 		tx.Part(1)
 		ended := make(chan txnEnd, 1)
-		d := newTxnDriver(tx, tx.partitions(), false, ended)
+		tx.sent = tx.Parts
+		d := newTxnDriver(tx, tx.sent.partitions(), false, ended)
 		ms := d.c.Begin()
 		m := ms[slices.IndexFunc(ms, func(m txn.Message) bool { return m.To == tx.Coordinator })]
 		if lost != nil {

@@ -84,7 +84,13 @@ type findRequest struct {
 func (q *countRequest) ExtraMillis() int { return router.ExtraMillis(q.begun) }
 func (q *findRequest) ExtraMillis() int  { return router.ExtraMillis(q.begun) }
 
-func footprint(q *scan.Span) fsm.Footprint { return fsm.Footprint{Ranges: []fsm.Range{q.In}} }
+func footprint(q *scan.Span) fsm.Footprint {
+	in := q.In
+	if q.At != 0 {
+		in.Expected = q.Limit
+	}
+	return fsm.Footprint{Ranges: []fsm.Range{in}}
+}
 
 func serveChunk(ctx context.Context, g router.Group, q *scan.Span) (*api.ScanPage, error) {
 	s, err := g.Snapshot(ctx, q.At, footprint(q))

@@ -14,7 +14,6 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/mutant"
-	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -36,7 +35,9 @@ const (
 	scanMemory = 8 << 20
 	minChunk   = 16 << 10
 	// pageDocs bounds a page by number.
-	pageDocs = scan.MaxChunkDocs
+	pageDocs = 2_000
+	// chunkPartitions is for how many partitions a chunk has Options.ScanChunk bytes, because it costs a seek in each.
+	chunkPartitions = 128
 )
 
 // Scan serves KindScan. Pages but the last go to send; the last is returned. It reads what the
@@ -265,17 +266,14 @@ func (r *Executor) allParts(v *placement.View) []part {
 	if known := r.parts.Load(); known != nil && known.of == v {
 		return known.parts
 	}
-	parts := make([]part, len(v.Groups))
-	of := make(map[placement.GroupID]*part, len(parts))
-	for i, g := range v.Groups {
-		parts[i].group = g.ID
-		of[g.ID] = &parts[i]
+	var parts []part
+	for _, g := range v.Groups {
+		if owned := v.PartitionsByGroup()[g.ID]; owned != nil { // otherwise it is new, or is to go
+			parts = append(parts, part{group: g.ID, partitions: slices.Clip(owned)})
+		}
 	}
-	for p, g := range v.Owners {
-		of[g].partitions = append(of[g].partitions, placement.PartitionID(p))
-	}
-	parts = slices.DeleteFunc(parts, func(p part) bool { return len(p.partitions) == 0 }) // it has just been made, or is to go
-	r.parts.Store(&mapParts{v, slices.Clip(parts)})                                       // it has no room for more: who appends gets another one
+	parts = slices.Clip(parts) // so that an append makes a copy
+	r.parts.Store(&mapParts{v, parts})
 	return parts
 }
 

@@ -20,7 +20,12 @@ import (
 // the direction, the prefix, the limits and the node that is asked, and
 // whatever is written meanwhile.
 func TestScanMerge(t *testing.T) {
-	c := NewFakeCluster(t, 3, 5)
+	testScanMerge(t, NewFakeCluster(t, 3, 5))
+	testScanMerge(t, NewClusterAtLevel(t, 3, 5, placement.Level4))
+	testScanMerge(t, NewSizedCluster(t, 3, 2, 1, placement.DefaultPartitions))
+}
+
+func testScanMerge(t *testing.T, c *FakeCluster) {
 	random := rand.New(rand.NewPCG(3, 4))
 	var ids []string
 	for i := range 700 {

@@ -15,8 +15,8 @@ import (
 	"github.com/impossibledb/idb/router"
 )
 
-// newPlan builds and starts a scan's operators. In ID order it merges the groups, for one prefix after
-// the other. In any order it reads one partition after the other.
+// newPlan builds and starts a scan's operators. It merges the groups, for one prefix after the other. "Any order" is
+// by partition, and then by ID.
 func (s *scanExecution) newPlan(ctx context.Context) (Operator, *api.Error) {
 	if hides(s.rules) {
 		return s.findVisible()
@@ -27,7 +27,7 @@ func (s *scanExecution) newPlan(ctx context.Context) (Operator, *api.Error) {
 	}
 	plan := &concat{}
 	for some := range slices.Chunk(scans, width) {
-		m := &merge{reverse: s.from.reverse}
+		m := &merge{precedes: s.precedes}
 		for _, o := range some {
 			m.inputs = append(m.inputs, mergeInput{Operator: o})
 		}
@@ -40,14 +40,15 @@ func (s *scanExecution) newPlan(ctx context.Context) (Operator, *api.Error) {
 }
 
 func (s *scanExecution) shardScans() (scans []*shardScan) {
+	docs, bytes := portion(s.docsWanted(), 1, s.width()), s.shareOf(s.bytesLeft)
 	add := func(p part, prefix, after string, more bool) {
-		scans = append(scans, &shardScan{s: s, part: p, prefix: prefix, after: after, more: more, docs: portion(s.docsLeft, 1, s.width()), bytes: s.shareOf(s.bytesLeft)})
+		scans = append(scans, &shardScan{s: s, part: p, prefix: prefix, after: after, more: more, docs: docs, bytes: bytes})
 	}
 	after := s.from.after
-	if s.from.anyOrder {
+	if s.readsSinglePartitions() {
 		for _, g := range s.groups {
 			for _, p := range g.partitions {
-				if after == "" || p >= router.PartitionOf(s.view, s.coll, after) {
+				if after == "" || p >= s.partitionOf(after) {
 					add(part{group: g.group, partitions: []placement.PartitionID{p}}, s.req.Prefix, "", true)
 				}
 			}
@@ -72,9 +73,26 @@ func (s *scanExecution) shardScans() (scans []*shardScan) {
 	return scans
 }
 
+// readsSinglePartitions reports whether a scan in any order may reach nodes without scan.Span.ByPartition.
+func (s *scanExecution) readsSinglePartitions() bool {
+	return s.from.anyOrder && s.view.Level < placement.Level5
+}
+
+func (s *scanExecution) partitionOf(id string) placement.PartitionID {
+	return router.PartitionOf(s.view, s.coll, id)
+}
+
+// precedes orders the IDs of two groups.
+func (s *scanExecution) precedes(a, b string) bool {
+	if s.from.anyOrder {
+		return s.partitionOf(a) < s.partitionOf(b)
+	}
+	return (a < b) != s.from.reverse
+}
+
 // width is how many shard scans are merged.
 func (s *scanExecution) width() int {
-	if s.from.anyOrder {
+	if s.readsSinglePartitions() {
 		return 1
 	}
 	return len(s.groups)
@@ -87,6 +105,9 @@ func portion(wanted, partitions, all int) int {
 	mean := wanted * partitions / all
 	return min(wanted, mean+min(mean/4, 4*int(math.Sqrt(float64(mean))))+8)
 }
+
+// docsWanted includes the document after the response, which shows that it needs a cursor.
+func (s *scanExecution) docsWanted() int { return s.docsLeft + 1 }
 
 // shareOf is a little more than one shard scan's likely share of bytes.
 func (s *scanExecution) shareOf(bytes int) int { return bytes/s.width() + bytes/(4*s.width()) }
@@ -111,11 +132,11 @@ func (o *concat) Close() {
 	}
 }
 
-// merge merges inputs that are in ID order. A batch ends where an input's does, so merge never
+// merge merges inputs that are in order. A batch ends where an input's does, so merge never
 // waits for documents that its caller may not want.
 type merge struct {
-	inputs  []mergeInput
-	reverse bool
+	inputs   []mergeInput
+	precedes func(a, b string) bool // by ID
 }
 
 type mergeInput struct {
@@ -138,7 +159,7 @@ func (o *merge) Next(ctx context.Context, out *Batch) error {
 	for {
 		var first *mergeInput
 		for i := range o.inputs {
-			if in := &o.inputs[i]; len(in.Docs) > 0 && (first == nil || (in.Docs[0].ID < first.Docs[0].ID) != o.reverse) {
+			if in := &o.inputs[i]; len(in.Docs) > 0 && (first == nil || o.precedes(in.Docs[0].ID, first.Docs[0].ID)) {
 				first = in
 			}
 		}
@@ -210,15 +231,23 @@ func (o *shardScan) prefetch(ctx context.Context) {
 		return
 	}
 	s := o.s
-	most := min(s.r.Opts.ScanChunk, scanMemory>>s.shrink/2/len(s.groups))
-	if s.from.anyOrder {
+	most := min(s.r.Opts.ScanChunk*max(1, len(o.partitions)/chunkPartitions), scanMemory>>s.shrink/2/len(s.groups))
+	if s.from.anyOrder && s.width() == 1 {
 		most = 4 * s.r.Opts.ScanChunk >> s.shrink // only one group is read at a time
 	}
 	q := &scan.Span{
 		Group: o.group, In: s.inside(o.part, o.prefix), At: s.from.time, After: o.after, Reverse: s.from.reverse, NoBody: s.req.NoBody,
-		Limit: min(o.docs, max(s.docsLeft, 1), pageDocs), MaxBytes: min(most, max(minChunk, o.bytes)),
+		Limit: min(o.docs, s.docsWanted(), scan.MaxChunkDocs), MaxBytes: min(most, max(minChunk, o.bytes)),
 	}
-	o.docs, o.bytes = pageDocs, maxScanBytes // a group that is read twice may have all that is left
+	q.ByPartition = s.from.anyOrder && !s.readsSinglePartitions()
+	if q.ByPartition && q.After != "" {
+		next, inside := slices.BinarySearch(o.partitions, s.partitionOf(q.After))
+		q.In.Partitions = o.partitions[next:]
+		if !inside {
+			q.After = ""
+		}
+	}
+	o.docs, o.bytes = scan.MaxChunkDocs, maxScanBytes // a group that is read twice may have all that is left
 	if mutant.On(mutant.ScanTimesDiffer) {
 		q.At = 0
 	}

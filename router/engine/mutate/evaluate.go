@@ -269,7 +269,7 @@ func (w *evaluatedWrite) lookUp(ctx context.Context, t *commit.Transaction, firs
 // fitsOneCommand reports whether an attempt needs nothing of a transaction but the validation of its document.
 func (w *evaluatedWrite) fitsOneCommand(t *commit.Transaction) bool {
 	part := t.Part(t.Coordinator)
-	alone := len(t.Parts) == 1 && len(part.Reads) == 1 && len(part.Writes) == 1 && len(part.Ranges) == 0
+	alone := len(t.Parts) == 1 && len(part.Reads) == 1 && len(part.Writes) == 1 && len(part.Ranges) == 0 && !t.HasScanned()
 	return alone && !t.LocksFirst && !w.item.ReturnDoc && w.item.RestoreCreatedAt == 0 && w.b.view.Level >= placement.Level4
 }
 

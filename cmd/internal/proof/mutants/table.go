@@ -138,6 +138,10 @@ var (
 	emptyVoter      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestEmptyReplicaDoesNotVote$", seconds: 30}
 	moves           = catcher{ring: "unit", pkg: "fsm", run: "^TestMoves$", seconds: 30}
 	movesSearch     = catcher{ring: "unit", pkg: "fsm", run: "^TestMoveBesideSearch$", seconds: 10}
+	scanLocks       = catcher{ring: "unit", pkg: "fsm", run: "^TestGroupRangeLocks$", seconds: 10}
+	scanMoves       = catcher{ring: "unit", pkg: "fsm", run: "^TestGroupRangeBesideMoves$", seconds: 10}
+	scanAttempts    = catcher{ring: "unit", pkg: "router/engine/commit", run: "^TestScanIgnoresEarlierVotes$", seconds: 10}
+	datedIDs        = catcher{ring: "unit", pkg: "fsm", run: "^TestCachedIDsAtTimestamp$", seconds: 10}
 	movesTold       = catcher{ring: "unit", pkg: "placement", run: "^TestTranscripts$", seconds: 10}
 	simLargeBatches = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^moves-beside-large-batches$", seconds: 60}
 	simMoves        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^partitions-move$", seconds: 60}
@@ -509,6 +513,11 @@ var table = []row{
 	{mutant.MoveIndexesUnkept, "the target's indexes lack what has arrived", moves, `index .* of collection`, 3},
 	{mutant.MoveUnfenceLate, "the end of an older move opens what a newer one has fenced", moves, `still fenced`, 3},
 	{mutant.MoveBesideSearch, "a transaction trusts an index search from before a partition came or went", movesSearch, `beside a search|after a search`, 3},
+	{mutant.MoveBesideScan, "a partition leaves a group in which a scan is locked", scanMoves, `leaves beside a scan`, 1},
+	{mutant.ScanShareUnchecked, "a group validates a scan although it has other partitions", scanMoves, `other partitions`, 1},
+	{mutant.ScanLocksOne, "a scan's lock covers only its participant", scanLocks, `writes into a locked range`, 1},
+	{mutant.ScanAttemptsMixed, "a scan commits with the locks of two placement maps", scanAttempts, `another attempt`, 1},
+	{mutant.IDsAfterDelete, "a scan at a timestamp follows IDs that a later delete has removed", datedIDs, `got .*, want`, 1},
 	{mutant.MoveBesideValues, "a partition moves while a unique index is being built", movesTold, `moves.txt differs`, 3},
 	{mutant.MoveCommittedEarly, "a move is committed before the target has everything", simMoves, `lost|do not go on|was not done|it should own`, 3},
 

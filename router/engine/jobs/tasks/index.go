@@ -188,7 +188,7 @@ type claimBatch struct {
 
 // next reads the documents after an ID.
 func (b *uniqueBuild) next(ctx context.Context, set *unique.Set, after string) (batch claimBatch, err error) {
-	s, err := b.g.Snapshot(ctx, 0, fsm.Footprint{Ranges: []fsm.Range{{Collection: b.c.ID}}})
+	s, err := b.g.Snapshot(ctx, 0, fsm.Footprint{Ranges: []fsm.Range{{Collection: b.c.ID, Expected: claimDocuments}}})
 	if err != nil {
 		return batch, err
 	}

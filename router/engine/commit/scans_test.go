@@ -1,0 +1,87 @@
+package commit
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	. "github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// scanning is a commit request that has scanned the users, and writes one.
+func scanning(c *FakeCluster) *api.CommitRequest {
+	req := several(c)
+	users := &req.Collections[0]
+	users.Writes = users.Writes[:1]
+	users.Ranges = []api.TxnRange{{At: uint64(c.Clock.Now())}}
+	return req
+}
+
+// A scan has one participant in each shard group, and conflicts with an insert into any partition.
+func TestScanCostsOneParticipantPerGroup(t *testing.T) {
+	c := NewSizedCluster(t, 2, 3, 1, placement.DefaultPartitions)
+	c.Put("n1", "users", "a", M{})
+	r := Component[*Committer](c.Nodes["n1"].Router)
+	entries := func() (n uint64) {
+		Until(t, "the coordinators to end", func() bool { return r.TxnStats().Running == 0 })
+		for _, g := range c.Groups {
+			n += g.Machine.Applied()
+		}
+		return n
+	}
+	before := entries()
+	if _, e := r.Commit(t.Context(), scanning(c)); e != nil {
+		t.Fatal(e)
+	}
+	if n := entries() - before; n != 6 {
+		t.Errorf("%d log entries, want two Prepares, two Resolves, Decide and Forget", n)
+	}
+	for i := range 20 {
+		req := scanning(c)
+		req.Collections[0].Writes = req.Collections[0].Writes[:i%2]
+		c.Put("n1", "users", fmt.Sprint(i), M{})
+		if _, e := r.Commit(t.Context(), req); e == nil || e.Code != api.CodeTxnConflict {
+			t.Errorf("after the insert of %d: %v", i, e)
+		}
+		entries()
+	}
+}
+
+// Under another map, an earlier attempt may have prepared a participant without the scan's range.
+func TestScanIgnoresEarlierVotes(t *testing.T) {
+	c := NewFakeCluster(t, 1, 2)
+	c.Put("n1", "users", "a", M{})
+	r, req, v := Component[*Committer](c.Nodes["n1"].Router), scanning(c), c.Places.View()
+	users, _ := v.Collection("users")
+	home := router.PartitionOf(v, users, "a")
+	other := v.PartitionsOf(3 - v.Owner(home))[0]
+	if _, err := r.Step(t.Context(), &fsm.Txn{ID: txn.ID(req.ID), Partition: other, Prepare: &fsm.Prepare{Home: home, Deadline: hlc.Max}}); err != nil {
+		t.Fatal(err)
+	}
+	if _, e := r.Commit(t.Context(), req); e == nil || e.Code != api.CodeTxnAborted {
+		t.Errorf("with the vote of another attempt: %v", e)
+	}
+}
+
+// Many scans are rejected before their copies take memory.
+func TestManyScans(t *testing.T) {
+	x := &Transaction{}
+	for i := range 5000 {
+		x.addRange(everyPartition, txn.Range{Prefix: fmt.Sprintf("%0100d", i)})
+	}
+	for _, test := range []struct {
+		level  placement.Level
+		groups int
+		fits   bool
+	}{{placement.Level4, 8, false}, {placement.Level5, 8, true}, {placement.Level5, 1000, false}} {
+		s := &placement.State{Level: test.level, Groups: make([]placement.Group, test.groups), Owners: make([]placement.GroupID, 1021)}
+		if e := x.checkScans(&placement.View{State: s}); (e == nil) != test.fits {
+			t.Errorf("%+v: %v", test, e)
+		}
+	}
+}
