@@ -58,8 +58,9 @@ func (t *Transaction) orderInserts(ctx context.Context, all []insertion) *api.Er
 	for i, in := range all {
 		in.part.Writes[in.write].Lead = uint32(len(all) - 1 - i)
 	}
+	t.order = txn.Order{Inserts: uint32(len(all)), After: floor}
 	for _, part := range t.Parts {
-		part.Order = txn.Order{Inserts: uint32(len(all)), After: floor}
+		part.Order = t.order
 	}
 	return e
 }

@@ -66,7 +66,7 @@ func (t *Transaction) withScans(v *placement.View) participants {
 	}
 	all := maps.Clone(t.Parts)
 	add := func(p placement.PartitionID, ranges []txn.Range) {
-		part := txn.Part{By: t.By, Ranges: ranges}
+		part := txn.Part{By: t.By, Order: t.order, Ranges: ranges}
 		if own := all[p]; own != nil {
 			part = *own
 			part.Ranges = slices.Concat(own.Ranges, ranges)

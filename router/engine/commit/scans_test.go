@@ -85,3 +85,20 @@ func TestManyScans(t *testing.T) {
 		}
 	}
 }
+
+// Any participant may take the last step, which must leave room for the positions of the inserts.
+func TestScanParticipantsReservePositions(t *testing.T) {
+	c := NewFakeCluster(t, 1, 3)
+	v := c.Places.View()
+	x := Component[*Committer](c.Nodes["n1"].Router).NewTransaction(0, v.Epoch, 0)
+	x.Part(0).Writes = make([]txn.Write, 2)
+	x.addRange(everyPartition, txn.Range{Collection: 1})
+	if e := x.orderInserts(t.Context(), []insertion{{part: x.Part(0)}, {part: x.Part(0), write: 1}}); e != nil {
+		t.Fatal(e)
+	}
+	for p, part := range x.withScans(v) {
+		if part.Order.Inserts != 2 {
+			t.Errorf("partition %d reserves %d positions", p, part.Order.Inserts)
+		}
+	}
+}

@@ -217,6 +217,7 @@ type Transaction struct {
 	Parts       participants
 	scans       []txn.Range  // in every partition
 	sent        participants // by Run: Parts with the scans
+	order       txn.Order    // of every part
 	Coordinator placement.PartitionID
 	writes      int
 	bytes       uint64
