@@ -126,6 +126,8 @@ func TestEmptyReplicaDoesNotVote(t *testing.T) {
 		}
 	}
 	term := l.raft.CurrentTerm()
+	// The other two are a majority, so the follower may not have heard of the election yet.
+	eventually(t, "the follower has the term", func() bool { return c.group(follower, 1).raft.CurrentTerm() >= term })
 	c.change(1, placement.Remove, follower)
 	g, err := c.node(follower).host.Rebuild(GroupSpec{ID: 1, Generation: 1, Members: []Member{{Node: follower, Incarnation: "1"}}})
 	if err != nil {
