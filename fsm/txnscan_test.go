@@ -91,7 +91,7 @@ func TestGroupRangeBesideMoves(t *testing.T) {
 		t.Fatal("a partition leaves beside a scan")
 	}
 	r.abort(scan)
-	// First the group has one partition fewer, and then as many as before.
+	// The fence takes a partition away. The new one restores their number, but is of a later epoch.
 	for _, change := range []Command{fence, {Own: &Own{Epoch: 2, Partitions: []placement.PartitionID{9}}}} {
 		r.do(change)
 		if e := r.last(r.preparing(0, 1, r.scanOf(""))).Wire.Error; e == nil || e.Code != api.CodeStaleEpoch {
