@@ -102,3 +102,21 @@ func TestScanParticipantsReservePositions(t *testing.T) {
 		}
 	}
 }
+
+func TestCommitRejectsManyScans(t *testing.T) {
+	c := NewSizedCluster(t, 1, 80, 1, placement.DefaultPartitions)
+	c.Put("n1", "users", "a", M{})
+	r, req := Component[*Committer](c.Nodes["n1"].Router), scanning(c)
+	users := &req.Collections[0]
+	users.Writes = nil
+	for i := range 7000 {
+		users.Ranges = append(users.Ranges, api.TxnRange{Prefix: fmt.Sprintf("%01000d", i), At: uint64(c.Clock.Now())})
+	}
+	if _, e := r.Commit(t.Context(), req); e == nil || e.Code != api.CodeTooManyItems {
+		t.Errorf("7,000 long ranges in each of 80 groups: %v", e)
+	}
+	users.Ranges = users.Ranges[:10]
+	if _, e := r.Commit(t.Context(), req); e != nil {
+		t.Errorf("10 ranges in each of 80 groups: %v", e)
+	}
+}
