@@ -261,7 +261,12 @@ func TestForeignSegments(t *testing.T) {
 		}
 		defer shut(t, l)
 		prepared(l)
-		return imageOf(t, fs)
+		m := imageOf(t, fs)
+		// The first segment has no entry. If it is freed when segments have become larger, its file stays unused.
+		if all := m.batches(t); all[len(all)-1].low > 1 {
+			delete(m, segmentName(1))
+		}
+		return m
 	}
 	tryAs := func(m image, owner uint32) error {
 		o := small
@@ -270,6 +275,7 @@ func TestForeignSegments(t *testing.T) {
 		if err != nil {
 			return err
 		}
+		has(t, l, 1, 1, 40, 3000)
 		return l.Close()
 	}
 	mine := build(7)
