@@ -56,6 +56,9 @@ func (s *snapshot) columnsOf(in int) (*columns, error) {
 	if err != nil {
 		return nil, err
 	}
+	if isThin(s.m.images.imageDocs(r.Collection), len(scan.Partitions)) {
+		return nil, nil // the image is read as fast as such short columns
+	}
 	s.skipEmpty(scan)
 	paths := slices.Compact(slices.Sorted(slices.Values(r.Reads)))
 	c := &columns{s: s, in: in, since: s.m.view.Load().since, part: index.PartOf(paths), places: scan.Partitions}

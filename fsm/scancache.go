@@ -16,7 +16,8 @@ import (
 // so a scan of it seeks in each, merges the levels of the LSM tree, and sorts the result.
 //
 //  1. Large reads count the documents that they take from the engine.
-//  2. When those are twice the collection, the next such read builds an image as of its timestamp.
+//  2. When those are twice the collection, the next such read builds an image as of its timestamp. For a small
+//     collection the first one does, because its scan consists mostly of seeks.
 //  3. A read at another timestamp derives its image from that one, with the documents that changed in between.
 //     If those are too many, the image is dropped and the count starts again.
 //
@@ -49,6 +50,10 @@ const (
 	maxImageDocs = 250_000
 	// scansBeforeImage keeps one export from building an image, and bounds the work for images that are never used.
 	scansBeforeImage = 2
+	// A collection is thin if it has at least minThinDocs documents, and fewer than thinPartitionDocs in an average
+	// partition. Up to smallImageBytes, its image costs little more than a scan.
+	minThinDocs, thinPartitionDocs = 256, 16
+	smallImageBytes                = 2 << 20
 	// maxCountedCollections bounds scanCache.reads, which then starts over.
 	maxCountedCollections = 4096
 	// imageBytes is the memory of an empty image.
@@ -64,11 +69,26 @@ func (c *scanCache) noteReads(of placement.CollectionID, docs uint64) {
 	c.reads[of] += docs
 }
 
-// find returns the entry of a collection with so many documents, or nil. It adds one if an image is due.
-func (c *scanCache) find(of placement.CollectionID, docs uint64) *cachedImage {
+// isThin reports whether the work for each partition dominates a scan.
+func isThin(docs uint64, partitions int) bool {
+	return docs >= minThinDocs && docs < thinPartitionDocs*uint64(partitions)
+}
+
+// imageDocs returns the number of documents in a collection's image, or 0 if it has none.
+func (c *scanCache) imageDocs(of placement.CollectionID) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.of[of] == nil && docs > 0 && docs <= maxImageDocs && c.reads[of] >= scansBeforeImage*docs {
+	if e := c.of[of]; e != nil && e.latest.Load() != nil {
+		return uint64(e.latest.Load().Len())
+	}
+	return 0
+}
+
+// find returns the entry of a collection with so many documents, or nil. It adds one if an image is due.
+func (c *scanCache) find(of placement.CollectionID, docs uint64, small bool) *cachedImage {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.of[of] == nil && docs > 0 && docs <= maxImageDocs && (small || c.reads[of] >= scansBeforeImage*docs) {
 		c.of[of] = new(cachedImage)
 	}
 	return c.of[of]
@@ -119,11 +139,12 @@ func (s *snapshot) UseScanCache() (cached bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	docs, _, err := s.m.Count(scan.Collection)
+	docs, bytes, err := s.m.Count(scan.Collection)
 	if err != nil {
 		return false, err
 	}
-	if e := s.m.images.find(scan.Collection, docs); e != nil {
+	small := bytes <= smallImageBytes && isThin(docs, len(scan.Partitions))
+	if e := s.m.images.find(scan.Collection, docs, small); e != nil {
 		keys := s.reader.Keys
 		s.image, err = s.imageFrom(e, scan)
 		s.reader.Keys = keys // a query's cost does not include the cache's

@@ -80,7 +80,7 @@ func TestScanCache(t *testing.T) {
 
 // The third scan builds an image, and a drop releases it.
 func TestScanCacheAdmission(t *testing.T) {
-	r := newSpreadReplica(t, 271)
+	r := newSpreadReplica(t, 31)
 	r.write(api.OpPut, rand.New(rand.NewPCG(1, 1)).Perm(500)...)
 	for n, want := range []bool{false, false, true, true} {
 		s := r.Read(r.Clock(), r.of)
@@ -93,6 +93,24 @@ func TestScanCacheAdmission(t *testing.T) {
 	r.do(Command{Drop: &Drop{Collection: 1}})
 	if after := r.engine.ImageMemory().Bytes(); before == 0 || after != 0 {
 		t.Errorf("%d bytes are reserved before the drop, and %d after it", before, after)
+	}
+}
+
+// A small collection in many partitions has an image from its first scan on, and then needs no columns.
+func TestThinCollectionIsCachedAtOnce(t *testing.T) {
+	r := newSpreadReplica(t, 271)
+	r.write(api.OpPut, rand.New(rand.NewPCG(1, 1)).Perm(500)...)
+	in := r.of.Ranges[0]
+	if !compareCached(t, r.Machine, r.Clock(), in, "", "") {
+		t.Error("the first scan has built no image")
+	}
+	in.Reads = []string{"n"}
+	for n := range 3 {
+		s := r.Read(r.Clock(), Footprint{Ranges: []Range{in}})
+		if has, err := s.InColumns(0); has || err != nil {
+			t.Errorf("scan %d reads columns: %v", n+1, err)
+		}
+		readAllWays(t, s, in.Collection, "", "")
 	}
 }
 

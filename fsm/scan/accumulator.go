@@ -88,8 +88,11 @@ func (a *Accumulator) add(m Match) {
 	}
 }
 
-// addAll inserts the matches that are admitted.
+// addAll inserts the matches that are admitted. It may overwrite the list.
 func (a *Accumulator) addAll(matches []Match) {
+	if a.Matches == nil {
+		a.Matches = matches[:0]
+	}
 	a.Matches = slices.Grow(a.Matches, max(0, min(len(matches), a.First-len(a.Matches))))
 	for i := range matches {
 		if m := &matches[i]; a.admits(m.Position) {
@@ -135,7 +138,7 @@ func (a *Accumulator) addValue(key []byte, value doc.Raw) {
 	a.Size += len(value) - len(old)
 }
 
-// Merge adds what another accumulator holds, and may take its groups away. Only merging groups can fail.
+// Merge adds what another accumulator holds, and may take its groups and matches away. Only merging groups can fail.
 func (a *Accumulator) Merge(from *Accumulator) error {
 	if a.Groups != nil && from.Groups != nil && a.Groups.Adopt(from.Groups) {
 		a.Size = a.Groups.Weight()
@@ -174,22 +177,18 @@ func (a *Accumulator) partialGroups() []doc.Raw {
 
 // Sorted returns the matches in order. Nothing may be added afterwards.
 func (a *Accumulator) Sorted() []Match {
-	sortMatches(a.Matches)
+	sortLarge(a.Matches, func(a, b *Match) int { return a.Compare(b.Position) })
 	a.last = len(a.Matches) - 1
 	return a.Matches
 }
 
-// sortMatches sorts by position. Matches are large, so it sorts their numbers, and then moves each match once.
-func sortMatches(all []Match) {
-	if len(all) <= fewDocuments {
-		slices.SortFunc(all, func(a, b Match) int { return a.Compare(b.Position) })
-		return
+// sortLarge sorts large elements: it sorts their numbers, and then moves each element once.
+func sortLarge[T any](all []T, compare func(a, b *T) int) {
+	from := slices.Grow(make([]int32, 0, fewDocuments), len(all))
+	for i := range all {
+		from = append(from, int32(i))
 	}
-	from := make([]int32, len(all))
-	for i := range from {
-		from[i] = int32(i)
-	}
-	slices.SortFunc(from, func(a, b int32) int { return all[a].Compare(all[b].Position) })
+	slices.SortFunc(from, func(a, b int32) int { return compare(&all[a], &all[b]) })
 	for start := range all {
 		first, at := all[start], start
 		for int(from[at]) != start {

@@ -361,7 +361,7 @@ func IsAbsent(err error) bool {
 func (x *execution) candidates(ctx context.Context) (all []candidate, truncated bool, err error) {
 	most := int(x.maxExamined())
 	compact := func() {
-		slices.SortFunc(all, func(a, b candidate) int { return strings.Compare(a.ID, b.ID) })
+		sortLarge(all, func(a, b *candidate) int { return strings.Compare(a.ID, b.ID) })
 		all = slices.CompactFunc(all, func(a, b candidate) bool { return a.ID == b.ID })
 		if len(all) > most {
 			all, truncated = all[:most], true
@@ -392,6 +392,9 @@ func (x *execution) candidates(ctx context.Context) (all []candidate, truncated 
 				return true
 			case x.Cover != nil:
 				c.entry, c.stored = bytes.Clone(e.Key), bytes.Clone(e.Stored)
+			}
+			if len(all) == cap(all) { // append would add only a quarter to a long list
+				all = slices.Grow(all, len(all))
 			}
 			all = append(all, c)
 			x.named++
