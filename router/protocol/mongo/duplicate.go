@@ -38,11 +38,15 @@ func (c *call) duplicated(ctx context.Context, collection string, document doc.R
 		return err // of a unique field
 	}
 	name, _, _ := strings.Cut(text[at+len(of):], ")")
-	have, failed := c.indexesOf(ctx, collection)
-	if failed != nil {
+	described, _ := c.describe(ctx, collection)
+	if described == nil {
 		return err
 	}
-	for _, index := range have {
+	have := slices.Clone(described.Indexes)
+	for i := range have {
+		have[i].Failed = "" // a failed build rejects writes until it is removed
+	}
+	for _, index := range definitionsOf(have) {
 		if catalog.IndexName(indexName(index)) != name {
 			continue
 		}
@@ -58,7 +62,8 @@ func (c *call) duplicated(ctx context.Context, collection string, document doc.R
 		}
 		return refuseDuplicate(collection, index, document, other)
 	}
-	return err
+	db, short, _ := mongoName(collection)
+	return refuse(codeDuplicateKey, "E11000 duplicate key error collection: %s.%s index: %s, which is being dropped: %s", db, short, name, text)
 }
 
 // holder gives the documents that errors name; nil: there is none.

@@ -1,9 +1,13 @@
 package mongo
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 func fromJSON(t *testing.T, text string) doc.Raw {
@@ -34,6 +38,26 @@ func TestUniqueIndexRefused(t *testing.T) {
 		}
 		if e.Code != codeDuplicateKey || e.Text != tc.want || value != tc.value {
 			t.Errorf("%s\n got  %s %s\n want %s %s", tc.why, e.Text, value, tc.want, tc.value)
+		}
+	}
+}
+
+// The build fails, or the index is dropped, after it has rejected a write and before the response is written.
+func TestDuplicateOfAnIndexThatEnds(t *testing.T) {
+	c := routertest.NewFakeCluster(t, 1, 1)
+	c.Put("n1", "d.c", "a", routertest.M{"k": 1})
+	c.Put("n1", "d.c", "b", routertest.M{"k": 1})
+	if x := c.CreateUnique(t, "d.c", api.IndexSpec{Name: "k_1", Fields: []api.IndexField{{Path: "k"}}}); x.Failed == "" {
+		t.Fatal("the build has not failed")
+	}
+	e := routertest.Component[*engine.Engine](c.Nodes["n1"].Router)
+	s, _ := serve(t, Options{Engine: e})
+	write := &call{s: s, conn: &conn{}, db: "d", engine: e.SessionOf(t.Context())}
+	for name, want := range map[string]string{"k_1": " dup key: { k: 1 }", "gone_1": ", which is being dropped"} {
+		rejection := api.Refuse(api.CodeDuplicateValue, "d.c/c: k 1 is held by a (unique index %s)", name)
+		got := write.duplicated(t.Context(), "d.c", fromJSON(t, `{"k":1}`), rejection)
+		if !strings.Contains(got.Error(), "E11000 duplicate key error collection: d.c index: "+name+want) {
+			t.Errorf("%s: %v", name, got)
 		}
 	}
 }
