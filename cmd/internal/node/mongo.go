@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"time"
 
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/fsm/plan"
@@ -52,6 +53,7 @@ func (n *Node) serveMongo() {
 			return router.AsError(n.admit(nc))
 		},
 		Unavailable: n.unavailable,
+		CPUTime:     func() time.Duration { return time.Duration(n.load().CPUMicros) * time.Microsecond },
 		Logins:      n.logins,
 		Logger:      log,
 		Version:     Version,

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
 )
 
 // What hello claims. 16 MiB are claimed whatever the limit here is: some drivers cut
@@ -87,6 +88,9 @@ func runHello(ctx context.Context, c *call, r *reply) error {
 	}
 	if err := c.s.unavailable(); err != nil {
 		return err
+	}
+	if c.isTimedHello() && c.s.delaysHello() {
+		router.Pause(ctx, steeringDelay)
 	}
 	state, version := c.s.set.current(), c.get("topologyVersion")
 	if known, _ := fieldOf(version, "processId").ObjectID(); known == c.s.process {

@@ -39,6 +39,8 @@ type Options struct {
 	// Unavailable returns why the node can serve no request, or nil. Meanwhile hello fails, so that
 	// drivers select another node. Nil: the node is always available.
 	Unavailable func() error
+	// CPUTime returns how much the process has used. Nil: the node is never too busy to be preferred by drivers.
+	CPUTime func() time.Duration
 	// Version is the product's, for buildInfo.
 	Version string
 
@@ -122,6 +124,7 @@ type Server struct {
 	counters  counters
 	latencies latencies
 	profiler  profiler
+	cpu       cpuMeter
 
 	ids atomic.Int32 // of messages
 
