@@ -79,6 +79,18 @@ func (s *State) PlanResize(shards int, up map[NodeID]bool) (*SetGroups, error) {
 	return plan, nil
 }
 
+// EvenAfterMoves reports whether the moves in progress lead to a map that PlanResize would keep.
+func (s *State) EvenAfterMoves() bool {
+	owners := slices.Clone(s.Owners)
+	for _, m := range s.Moves {
+		if m.Phase == MoveCopying || m.Again {
+			owners[m.Partition] = m.To
+		}
+	}
+	planned, err := ComputeMap(idsOf(s.Staying()), s.Partitions(), owners)
+	return err == nil && slices.Equal(planned, owners)
+}
+
 // ReleaseGroup says that nothing is left in a group that is to go. Its leader says so. Until then the
 // group keeps its audit records, with nothing to add to them, as long as others do.
 type ReleaseGroup struct{ Group GroupID }

@@ -15,50 +15,63 @@ func (o *Operator) move(ctx context.Context, v *placement.View, req *api.Members
 	if len(req.Partitions) == 0 {
 		return nil, api.Refuse(api.CodeBadRequest, "%s: no partition is named", req.Act)
 	}
-	var commands []placement.Command
-	text := ""
-	if req.Act == api.ActMove {
-		c := &placement.StartMoves{Request: req.RequestID}
-		there := 0
-		for _, p := range req.Partitions {
-			c.Moves = append(c.Moves, placement.MoveOrder{Partition: placement.PartitionID(p), To: placement.GroupID(req.Group)})
-			if v.Owner(placement.PartitionID(p)) == placement.GroupID(req.Group) {
-				there++
-			}
-		}
-		commands = append(commands, placement.Command{StartMoves: c})
-		text = fmt.Sprintf("%s to %s", partitions(len(req.Partitions)-there), placement.GroupID(req.Group))
-		if there == len(req.Partitions) {
-			text = fmt.Sprintf("%s already owns the partitions; nothing was changed", placement.GroupID(req.Group))
-		}
-	} else {
-		text = "none of the partitions is moving; nothing was changed"
-		stay, gone := 0, 0
-		for _, m := range v.Moves {
-			if !slices.Contains(req.Partitions, uint32(m.Partition)) {
-				continue
-			}
-			switch m.Phase {
-			case placement.MoveCommitted: // what is left to do does not change that
-				gone++
-			case placement.MoveCopying:
-				stay++
-				commands = append(commands, placement.Command{EndMove: &placement.EndMove{Number: m.Number, Reason: "an operator has ended it"}})
-			}
-		}
-		switch {
-		case stay > 0 && gone > 0:
-			text = fmt.Sprintf("%d of the partitions stay where they are, %d have moved already", stay, gone)
-		case stay > 0:
-			text = fmt.Sprintf("%d of the partitions stay where they are", stay)
-		case gone > 0:
-			text = fmt.Sprintf("%d of the partitions have moved already, nothing was done", gone)
+	if req.Act != api.ActMove {
+		return o.stopMoves(ctx, v, req.Partitions)
+	}
+	to := placement.GroupID(req.Group)
+	start := &placement.StartMoves{Request: req.RequestID}
+	there := 0
+	for _, p := range req.Partitions {
+		start.Moves = append(start.Moves, placement.MoveOrder{Partition: placement.PartitionID(p), To: to})
+		if v.Owner(placement.PartitionID(p)) == to {
+			there++
 		}
 	}
-	for _, c := range commands {
-		if err := router.Propose(ctx, o.opts.Placement, c); err != nil {
-			return nil, err
+	if err := router.Propose(ctx, o.opts.Placement, placement.Command{StartMoves: start}); err != nil {
+		return nil, err
+	}
+	text := fmt.Sprintf("%s to %s", partitions(len(req.Partitions)-there), to)
+	if there == len(req.Partitions) {
+		text = fmt.Sprintf("%s already owns the partitions; nothing was changed", to)
+	}
+	return &api.MembersReply{Text: text, Topology: o.opts.Placement.View().Topology()}, nil
+}
+
+// stopMoves aborts the moves of some partitions. A move may be committed or restarted meanwhile, so the
+// result is read from the map.
+func (o *Operator) stopMoves(ctx context.Context, v *placement.View, named []uint32) (*api.MembersReply, error) {
+	stay, gone, restarting := 0, 0, 0
+	for _, m := range v.Moves {
+		if !slices.Contains(named, uint32(m.Partition)) || m.Phase == placement.MoveAborted && !m.Again {
+			continue
 		}
+		if m.Phase == placement.MoveCopying {
+			abort := &placement.EndMove{Number: m.Number, Reason: "an operator has ended it"}
+			if _, err := o.opts.Placement.Propose(ctx, placement.Command{EndMove: abort}); err != nil {
+				return nil, err
+			}
+		}
+		after := o.opts.Placement.View()
+		now := after.MoveOf(m.Partition)
+		switch {
+		case after.Owner(m.Partition) != m.From:
+			gone++
+		case now != nil && (now.Again || now.Phase == placement.MoveCopying):
+			restarting++
+		default:
+			stay++
+		}
+	}
+	text := "none of the partitions is moving; nothing was changed"
+	switch {
+	case restarting > 0:
+		return nil, api.Refuse(api.CodeUnavailable, "%d of the moves are restarting after a failure (retry)", restarting)
+	case stay > 0 && gone > 0:
+		text = fmt.Sprintf("%d of the partitions stay where they are, %d have moved already", stay, gone)
+	case stay > 0:
+		text = fmt.Sprintf("%d of the partitions stay where they are", stay)
+	case gone > 0:
+		text = fmt.Sprintf("%d of the partitions have moved already, nothing was done", gone)
 	}
 	return &api.MembersReply{Text: text, Topology: o.opts.Placement.View().Topology()}, nil
 }
@@ -81,16 +94,8 @@ func (o *Operator) resize(ctx context.Context, v *placement.View, req *api.Membe
 	if err := stranded(up, plan.New); err != nil {
 		return nil, err
 	}
-	unchanged := len(plan.New)+len(plan.Gone)+len(plan.Moves) == 0
-	if unchanged && !v.AutoGroups {
-		return &api.MembersReply{Text: fmt.Sprintf("there are %d shard groups, nothing was done", len(v.Groups)), Topology: v.Topology()}, nil
-	}
-	if unchanged {
-		if err := o.fixGroups(ctx, req); err != nil {
-			return nil, err
-		}
-		text := fmt.Sprintf("the number of shard groups is now fixed at %d", len(v.Groups))
-		return &api.MembersReply{Text: text, Topology: o.opts.Placement.View().Topology()}, nil
+	if len(plan.New)+len(plan.Gone) == 0 && (len(plan.Moves) == 0 || v.EvenAfterMoves()) {
+		return o.keepGroups(ctx, v, req, len(plan.Moves) > 0)
 	}
 	plan.Request = req.RequestID
 	if err := router.Propose(ctx, o.opts.Placement, placement.Command{SetGroups: plan}); err != nil {
@@ -102,6 +107,21 @@ func (o *Operator) resize(ctx context.Context, v *placement.View, req *api.Membe
 		}
 	}
 	text := fmt.Sprintf("from %d to %d shard groups: %s, of %d", len(v.Groups), req.Group, partitions(len(plan.Moves)), v.Partitions())
+	return &api.MembersReply{Text: text, Topology: o.opts.Placement.View().Topology()}, nil
+}
+
+// keepGroups serves a request for the number of groups that the cluster has, or will have after its moves.
+func (o *Operator) keepGroups(ctx context.Context, v *placement.View, req *api.MembersRequest, moving bool) (*api.MembersReply, error) {
+	text := fmt.Sprintf("there are %d shard groups, nothing was done", len(v.Groups))
+	if moving {
+		text = fmt.Sprintf("the change to %d shard groups is in progress: %s", req.Group, partitions(len(v.Moves)))
+	}
+	if v.AutoGroups {
+		if err := o.fixGroups(ctx, req); err != nil {
+			return nil, err
+		}
+		text = fmt.Sprintf("the number of shard groups is now fixed at %d", req.Group)
+	}
 	return &api.MembersReply{Text: text, Topology: o.opts.Placement.View().Topology()}, nil
 }
 

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -9,16 +10,17 @@ import (
 	"github.com/impossibledb/idb/router"
 )
 
-// A move that is committed cannot be stopped, and is not said to be none.
-func TestStopMoves(t *testing.T) {
+// movingOperator has a cluster in which partition 0 has moved from g1 to g2, and partition 1 is being copied.
+func movingOperator(t *testing.T) (*Operator, *placement.Service) {
 	log := &selfLog{machine: placement.NewMachine()}
 	service := placement.NewService(placement.Options{Self: "a"})
-	defer service.Close()
+	t.Cleanup(func() { service.Close() })
 	service.StartMember(log, log.machine)
 	for _, c := range []placement.Command{
 		{InitCluster: &placement.InitCluster{
 			ClusterID: "c", Members: []placement.NodeID{"a"}, Nodes: []placement.Node{{ID: "a", Incarnation: "1", Level: placement.LatestLevel}},
-			Groups: []placement.Group{{ID: 1, Replicas: []placement.NodeID{"a"}}, {ID: 2, Replicas: []placement.NodeID{"a"}}}, Owners: []placement.GroupID{1, 1, 1, 1},
+			Groups: []placement.Group{{ID: 1, Replicas: []placement.NodeID{"a"}}, {ID: 2, Replicas: []placement.NodeID{"a"}}},
+			Owners: []placement.GroupID{1, 1, 1, 1, 1},
 		}},
 		{StartMoves: &placement.StartMoves{Request: api.RequestID{Time: 1}, Moves: []placement.MoveOrder{{Partition: 0, To: 2}, {Partition: 1, To: 2}}}},
 		{EndMove: &placement.EndMove{Number: 1, Commit: true}},
@@ -27,7 +29,16 @@ func TestStopMoves(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	o := NewOperator(OperatorOptions{Placement: service})
+	status := func(context.Context, placement.NodeID) (s api.NodeStatus, _ error) {
+		s.Node.Incarnation = "1"
+		return s, nil
+	}
+	return NewOperator(OperatorOptions{Placement: service, StatusOf: status}), service
+}
+
+// A move that is committed cannot be stopped, and is not said to be none.
+func TestStopMoves(t *testing.T) {
+	o, service := movingOperator(t)
 	for _, tc := range []struct {
 		partitions []uint32
 		want       string
@@ -40,5 +51,41 @@ func TestStopMoves(t *testing.T) {
 		if err != nil || !strings.HasPrefix(reply.Text, tc.want) {
 			t.Errorf("%v: %+v, %v, want %s", tc.partitions, reply, err, tc.want)
 		}
+	}
+}
+
+func TestStopMoveThatEndsMeanwhile(t *testing.T) {
+	for want, end := range map[string]placement.EndMove{"have moved already": {Number: 2, Commit: true}, "restarting": {Number: 2, Again: true}} {
+		o, service := movingOperator(t)
+		before := service.View()
+		if err := router.Propose(t.Context(), service, placement.Command{EndMove: &end}); err != nil {
+			t.Fatal(err)
+		}
+		reply, err := o.move(t.Context(), before, &api.MembersRequest{Partitions: []uint32{1}})
+		if err != nil {
+			reply = &api.MembersReply{Text: err.Error()}
+		}
+		if !strings.Contains(reply.Text, want) || (api.CodeOf(err) == api.CodeUnavailable) != end.Again {
+			t.Errorf("got %q (%v), want %q", reply.Text, err, want)
+		}
+	}
+}
+
+func TestRepeatedResize(t *testing.T) {
+	o, service := movingOperator(t)
+	resize := func(groups uint32) (*api.MembersReply, error) {
+		return o.resize(t.Context(), service.View(), &api.MembersRequest{RequestID: api.RequestID{Time: 2}, Group: groups})
+	}
+	if reply, err := resize(2); err != nil || !strings.Contains(reply.Text, "in progress") {
+		t.Errorf("the same number: %+v, %v", reply, err)
+	}
+	if _, err := resize(3); api.CodeOf(err) != api.CodeUnavailable {
+		t.Errorf("another number: %v", err)
+	}
+	if err := router.Propose(t.Context(), service, placement.Command{EndMove: &placement.EndMove{Number: 2}}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := resize(2); api.CodeOf(err) != api.CodeUnavailable {
+		t.Errorf("the same number, after a move was stopped: %v", err)
 	}
 }
