@@ -593,7 +593,7 @@ func (a *applier) commit() error {
 	if err := b.Commit(a.freed); err != nil {
 		return err
 	}
-	if d := a.m.departing.Load(); d != nil {
+	for d := range a.m.departures {
 		if err := d.note(b); err != nil {
 			return err
 		}

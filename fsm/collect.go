@@ -204,9 +204,8 @@ func (m *Machine) superseded(v *view, from countKey) []countKey {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	var keys []countKey
-	leaving := m.departing.Load()
 	for k := range m.sums.superseded {
-		if leaving != nil && leaving.p == k.partition {
+		if _, leaving := m.departing.Load(k.partition); leaving {
 			continue
 		}
 		_, owned := v.since[k.partition]

@@ -49,15 +49,15 @@ type Departure struct {
 	removed [][2]string    // guarded by mu; ranges
 }
 
-// ErrDeparting: another partition of the group is on its way.
-var ErrDeparting = errors.New("fsm: another partition of the group is moving")
+// ErrDeparting: the partition has a departure already.
+var ErrDeparting = errors.New("fsm: the partition is moving already")
 
-// Depart begins a departure. A group has one at a time.
+// Depart begins a departure. A partition has one at a time.
 func (m *Machine) Depart(p placement.PartitionID) (*Departure, error) {
 	m.applyMu.Lock() // no batch is being committed
 	defer m.applyMu.Unlock()
 	d := &Departure{m: m, p: p, kinds: slices.Clone(mvcc.PartitionKinds[:]), changed: map[string]int{}}
-	if !m.departing.CompareAndSwap(nil, d) {
+	if _, exists := m.departing.LoadOrStore(p, d); exists {
 		return nil, ErrDeparting
 	}
 	return d, nil
@@ -66,7 +66,12 @@ func (m *Machine) Depart(p placement.PartitionID) (*Departure, error) {
 var errBroken = errors.New("fsm: the replica has got a snapshot while a partition was leaving")
 
 // Close ends it.
-func (d *Departure) Close() { d.m.departing.CompareAndSwap(d, nil) }
+func (d *Departure) Close() { d.m.departing.CompareAndDelete(d.p, d) }
+
+// departures yields those that are in progress.
+func (m *Machine) departures(yield func(*Departure) bool) {
+	m.departing.Range(func(_, d any) bool { return yield(d.(*Departure)) && !mutant.On(mutant.MoveNotesOne) })
+}
 
 // note is told of every batch, when it is readable.
 func (d *Departure) note(b *mvcc.Batch) error {

@@ -193,8 +193,8 @@ func (x *eraser) document(e *Erasure, placeholder string) (done bool, err error)
 		err = errors.Join(err, x.trimEntry([]byte(entry), remaining))
 	}
 	// The target of a move keeps its indexes only for versions that arrive, so the move starts again.
-	if d := x.m.departing.Load(); d != nil && d.p == e.Partition {
-		d.broken.Store(true)
+	if d, leaving := x.m.departing.Load(e.Partition); leaving {
+		d.(*Departure).broken.Store(true)
 	}
 	return done, err
 }

@@ -120,8 +120,8 @@ type Machine struct {
 	// totals are for scoring searches, and of this replica alone.
 	totals totals
 
-	// departing is told what Apply changes; nil: no partition leaves.
-	departing atomic.Pointer[Departure]
+	// departing has the *Departure of each partition that leaves. Apply tells them what it changes.
+	departing sync.Map
 
 	// applyMu is held by Apply and Install, and guards what only they use.
 	applyMu  sync.Mutex
@@ -164,7 +164,8 @@ func Open(o Options) (*Machine, error) {
 
 // load takes memory from the rows and publishes it.
 func (m *Machine) load() error {
-	if d := m.departing.Swap(nil); d != nil {
+	for d := range m.departures {
+		d.Close()
 		d.broken.Store(true) // what has changed was not noted
 	}
 	mem, err := loadMemory(m.engine, m.group)

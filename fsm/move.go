@@ -129,6 +129,16 @@ func (m *Move) alone() bool {
 	return m != nil && (m.Rows != nil || m.Activate != nil || m.Unfence != nil || m.Discard != nil)
 }
 
+// Excludes reports whether two steps need separate log entries: one imports, and the other must see all
+// imported rows.
+func (m *Move) Excludes(other *Move) bool {
+	return m.hidesFrom(other) || other.hidesFrom(m)
+}
+
+func (m *Move) hidesFrom(other *Move) bool {
+	return m.Rows != nil && other.alone() || m.Finish != nil && other.Activate != nil
+}
+
 func (m *Move) check() error {
 	set := 0
 	for _, s := range [...]bool{m.Begin != nil, m.Rows != nil, m.Fence != nil, m.Finish != nil, m.Activate != nil, m.Unfence != nil, m.Discard != nil} {

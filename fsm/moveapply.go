@@ -533,11 +533,11 @@ func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 	}
 	// What the group has forgotten, or dropped, meanwhile.
 	start, end = mvcc.RequestSpan(g, p, a.meta.requests)
-	if err := a.deleteRange(start, end); err != nil {
+	if err := a.clearRange(start, end); err != nil {
 		return err
 	}
 	start, end = mvcc.AnswersSpan(g, p, a.meta.requests)
-	if err := a.deleteRange(start, end); err != nil {
+	if err := a.clearRange(start, end); err != nil {
 		return err
 	}
 	for _, k := range slices.SortedFunc(maps.Keys(kept), countKey.compare) {
@@ -559,7 +559,7 @@ func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 			continue
 		}
 		start, end = mvcc.ChangesSpan(g, p, k.collection, 0, to)
-		if err := a.deleteRange(start, end); err != nil {
+		if err := a.clearRange(start, end); err != nil {
 			return err
 		}
 	}
@@ -599,7 +599,7 @@ func (a *applier) moveDiscard(m *Move) (api.Code, string, error) {
 	}
 	for _, kind := range mvcc.PartitionKinds {
 		start, end := mvcc.PartitionSpan(a.m.group, kind, p)
-		if err := a.deleteRange(start, end); err != nil {
+		if err := a.clearRange(start, end); err != nil {
 			return 0, "", err
 		}
 	}

@@ -211,3 +211,24 @@ func TestMoveSendsTheRowsOfALargeBatch(t *testing.T) {
 	}
 	b.requireConsistent("after the move")
 }
+
+// A leader of release 0.3.0 may put late rows and the discard of their partition into one entry.
+func TestDiscardBesideLateRows(t *testing.T) {
+	a, b := newHistorian(t), &historian{replica: newReplica(t, nil), now: 1000}
+	b.do(Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{2}}}, Command{Raise: &Raise{To: placement.Level4}})
+	a.write(1, 1, api.OpPut, "a", 0)
+	x := beginTransfer(a, b, 1)
+	rows, err := x.out.Next(1 << 20)
+	if err != nil {
+		t.Fatal(err)
+	}
+	discard := &Move{Partition: 1, Number: 1, Discard: &MoveDiscard{Documents: 100, Bytes: 1 << 20}}
+	x.step(b, Move{Rows: &MoveRows{Seq: 1, Rows: rows}}, Command{Move: discard})
+	left, err := b.Depart(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if rows, err := left.Next(1 << 20); rows != nil || err != nil {
+		t.Errorf("%d bytes of rows are left: %v", len(rows), err)
+	}
+}

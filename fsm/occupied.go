@@ -72,3 +72,13 @@ func (a *applier) deleteStored(start, end []byte) error {
 	}
 	return a.writer().DeleteRange(start, end)
 }
+
+// clearRange is deleteRange for a partition that arrives or has left, in an entry that is committed alone.
+// The digest has the range even if it was empty.
+func (a *applier) clearRange(start, end []byte) error {
+	if a.imported || a.fenced { // the entry may have written into the range
+		return a.deleteRange(start, end)
+	}
+	a.foldRow(opDeleteRange, start, end)
+	return a.deleteStored(start, end)
+}

@@ -166,7 +166,9 @@ func (w *workload) entry(r *replica) Entry {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		fresh.departing.Store(r.departing.Load())
+		for d := range r.departures {
+			fresh.departing.Store(d.p, d)
+		}
 		if want := sweepAll(w.t, fresh, limits, keep); !slices.EqualFunc(g.keys(), want.keys(), bytes.Equal) {
 			w.t.Fatalf("entry %d: found %d versions of garbage, a machine that reads everything finds %d", w.index, g.Versions, want.Versions)
 		}

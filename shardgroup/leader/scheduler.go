@@ -347,6 +347,7 @@ func (s *Scheduler) Next(now time.Time, clock func() hlc.Timestamp) *Entry {
 	}
 	n := 0
 	builds, moves := false, false
+	var steps []*fsm.Move
 	for _, p := range s.queue {
 		if len(e.Proposals) > 0 && (len(e.Proposals) == s.limits.Commands || size+p.Size > s.limits.Bytes || erases || p.Command.Erase != nil) {
 			break
@@ -359,6 +360,12 @@ func (s *Scheduler) Next(now time.Time, clock func() hlc.Timestamp) *Entry {
 		builds, moves = builds || p.Command.BuildIndex != nil, moves || p.Command.Move != nil
 		if builds && moves {
 			break
+		}
+		if step := p.Command.Move; step != nil {
+			if slices.ContainsFunc(steps, step.Excludes) {
+				break
+			}
+			steps = append(steps, step)
 		}
 		e.Proposals = append(e.Proposals, p)
 		size += p.Size

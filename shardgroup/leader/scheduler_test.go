@@ -281,12 +281,18 @@ func TestSchedulerFences(t *testing.T) {
 }
 
 // A step of an index build and a step of a move both read the rows from before their entry. In one
-// entry, the build would miss arriving documents, and a discard the new index entries.
+// entry, the build would miss arriving documents, and a discard the new index entries. The same holds
+// for a step beside imported rows.
 func TestSchedulerSeparatesBuildsFromMoves(t *testing.T) {
 	build := fsm.Command{BuildIndex: &fsm.BuildIndex{}}
 	rows := fsm.Command{Move: &fsm.Move{Rows: &fsm.MoveRows{}}}
 	discard := fsm.Command{Move: &fsm.Move{Discard: &fsm.MoveDiscard{}}}
-	for _, pair := range [][2]fsm.Command{{rows, build}, {build, rows}, {discard, build}, {build, discard}} {
+	finish := fsm.Command{Move: &fsm.Move{Finish: &fsm.MoveFinish{}}}
+	activate := fsm.Command{Move: &fsm.Move{Activate: &fsm.MoveActivate{}}}
+	for _, pair := range [][2]fsm.Command{
+		{rows, build}, {build, rows}, {discard, build}, {build, discard},
+		{rows, rows}, {rows, discard}, {discard, rows}, {activate, rows}, {finish, activate},
+	} {
 		b := newBench(t, Limits{})
 		b.s.Add([]*Proposal{{Command: pair[0]}, b.command("a", 1, 10), {Command: pair[1]}, b.command("b", 1, 10)}, true)
 		for range 2 {

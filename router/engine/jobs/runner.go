@@ -24,6 +24,12 @@ type Job interface {
 	Cancel(ctx context.Context, info *api.JobInfo) (effect string, err error)
 }
 
+// queueable is a Job of a kind with long queues, which the runner would otherwise describe at every change.
+type queueable interface {
+	// Queued reports that no task of the job runs or may start.
+	Queued() bool
+}
+
 // Spec describes a job to the runner.
 type Spec struct {
 	ID          string // begins with the kind
@@ -150,6 +156,9 @@ func (r *Runner) reconcile(start func(*Run)) (queued bool) {
 	v := r.router.Opts.Placement.View()
 	for _, k := range r.kinds {
 		for _, job := range k.list(v) {
+			if q, ok := job.(queueable); ok && q.Queued() {
+				continue
+			}
 			spec := job.Spec()
 			listed[[2]string{spec.ID, spec.Revision}] = true
 			for _, group := range spec.Groups {

@@ -137,6 +137,7 @@ var (
 	strangerVote    = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestVoteForStranger$", seconds: 30}
 	emptyVoter      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestEmptyReplicaDoesNotVote$", seconds: 30}
 	moves           = catcher{ring: "unit", pkg: "fsm", run: "^TestMoves$", seconds: 30}
+	moveBatches     = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestMoveBatchBesideWritesAndAStop$", seconds: 10}
 	movesSearch     = catcher{ring: "unit", pkg: "fsm", run: "^TestMoveBesideSearch$", seconds: 10}
 	scanLocks       = catcher{ring: "unit", pkg: "fsm", run: "^TestGroupRangeLocks$", seconds: 10}
 	scanMoves       = catcher{ring: "unit", pkg: "fsm", run: "^TestGroupRangeBesideMoves$", seconds: 10}
@@ -513,6 +514,7 @@ var table = []row{
 	{mutant.MoveIndexesUnkept, "the target's indexes lack what has arrived", moves, `index .* of collection`, 3},
 	{mutant.MoveUnfenceLate, "the end of an older move opens what a newer one has fenced", moves, `still fenced`, 3},
 	{mutant.MoveBesideSearch, "a transaction trusts an index search from before a partition came or went", movesSearch, `beside a search|after a search`, 3},
+	{mutant.MoveNotesOne, "only one of the partitions that leave together learns of writes", moveBatches, `of the writes to`, 1},
 	{mutant.MoveBesideScan, "a partition leaves a group in which a scan is locked", scanMoves, `leaves beside a scan`, 1},
 	{mutant.ScanShareUnchecked, "a group validates a scan although it has other partitions", scanMoves, `other partitions`, 1},
 	{mutant.ScanLocksOne, "a scan's lock covers only its participant", scanLocks, `writes into a locked range`, 1},

@@ -61,21 +61,49 @@ type moveJob struct {
 	// orphaned: a former leader has fenced the partition, so nobody serves it until the move is aborted.
 	orphaned bool
 	ready    bool // the target's replicas are built
+	queued   bool // an earlier move between the same groups is not decided
 }
 
-func (r *Tasks) moveJobs(v *placement.View) (all []jobs.Job) {
+func (r *Tasks) moveJobs(v *placement.View) []jobs.Job {
+	type route struct {
+		source         *fsm.Machine // nil: this node has no replica
+		ready, copying bool
+	}
+	routes := map[[2]placement.GroupID]*route{}
+	list := make([]moveJob, len(v.Moves))
+	all := make([]jobs.Job, len(v.Moves))
 	for i := range v.Moves {
 		m := &v.Moves[i]
-		job := &moveJob{r: r, m: m, ready: v.Takes(m.To)}
-		if _, machine, err := r.replica(m.From); err == nil {
-			phase, number := machine.Moving(m.Partition)
-			_, carried := r.carried.Load(m.Number)
-			job.orphaned = phase == fsm.MoveFenced && number == m.Number && !carried
+		groups := [2]placement.GroupID{m.From, m.To}
+		via := routes[groups]
+		if via == nil {
+			via = &route{ready: v.Takes(m.To)}
+			_, via.source, _ = r.replica(m.From)
+			routes[groups] = via
 		}
-		all = append(all, job)
+		list[i] = moveJob{r: r, m: m, ready: via.ready, orphaned: r.isOrphaned(via.source, m)}
+		if m.Phase == placement.MoveCopying && !list[i].orphaned {
+			list[i].queued = via.copying
+			via.copying = true
+		}
+		all[i] = &list[i]
 	}
 	return all
 }
+
+func (r *Tasks) isOrphaned(source *fsm.Machine, m *placement.Move) bool {
+	if source == nil {
+		return false
+	}
+	phase, number := source.Moving(m.Partition)
+	if phase != fsm.MoveFenced || number != m.Number {
+		return false
+	}
+	_, carried := r.carried.Load(m.Number)
+	return !carried
+}
+
+func (j *moveJob) Queued() bool { return j.queued }
 
 func (r *Tasks) replica(id placement.GroupID) (router.Group, *fsm.Machine, error) {
 	if g, ok := r.Opts.Groups.Group(id); ok {
@@ -109,7 +137,7 @@ func (j *moveJob) Step(ctx context.Context, run *jobs.Run, _ []byte) (_ []byte, 
 	if err != nil {
 		return nil, false, err
 	}
-	c := carrier{r: j.r, g: g, machine: machine, m: j.m, progress: run, turn: turn{node: j.r.turns, throttle: j.r.throttle}}
+	c := carrier{r: j.r, g: g, machine: machine, m: j.m, progress: run, turn: &turn{node: j.r.turns, throttle: j.r.throttle}}
 	switch {
 	case j.m.Phase != placement.MoveCopying:
 		done, err = c.settle(ctx, run.Group)
@@ -119,9 +147,7 @@ func (j *moveJob) Step(ctx context.Context, run *jobs.Run, _ []byte) (_ []byte, 
 	default:
 		// A new leader must first apply its predecessor's fence. If it cannot, the move is listed again.
 		if _, err := g.Look(ctx, nil); err == nil {
-			j.r.carried.Store(j.m.Number, true)
-			defer j.r.carried.Delete(j.m.Number)
-			c.run(ctx)
+			c.runBatch(ctx)
 		}
 	}
 	return nil, true, nil
@@ -152,11 +178,7 @@ func (c *carrier) settle(ctx context.Context, id placement.GroupID) (done bool, 
 	case !committed && id == m.From:
 		err = step(fsm.Move{Unfence: &fsm.MoveUnfence{}})
 	default:
-		if !c.turn.take(ctx) {
-			return false, ctx.Err()
-		}
-		err = step(fsm.Move{Discard: &fsm.MoveDiscard{Left: committed, Documents: 500, Bytes: 1 << 20}})
-		c.turn.rest(ctx)
+		err = c.discard(ctx, committed)
 		if phase, number := c.machine.Moving(m.Partition); phase != fsm.MoveOver || number < m.Number {
 			return false, err
 		}
@@ -168,6 +190,20 @@ func (c *carrier) settle(ctx context.Context, id placement.GroupID) (done bool, 
 		c.r.Log.Info("partition's move settled", "partition", m.Partition, "group", id, "end", m.Phase)
 	}
 	return err == nil, err
+}
+
+// discard removes the next rows of a partition that has left, or did not arrive.
+func (c *carrier) discard(ctx context.Context, left bool) error {
+	step := &fsm.MoveDiscard{Left: left, Bytes: 1 << 20}
+	// Consistent snapshots wait while a partition is fenced. The first step only ends that phase, and needs no turn.
+	if phase, _ := c.machine.Moving(c.m.Partition); phase != fsm.MoveFenced {
+		if !c.turn.take(ctx) {
+			return ctx.Err()
+		}
+		defer c.turn.rest(ctx)
+		step.Documents = 500
+	}
+	return proposeMove(ctx, c.g, c.command(&fsm.Move{Discard: step}).Move)
 }
 
 // proposeMove has a group that is led here take a step.
@@ -192,28 +228,12 @@ type carrier struct {
 	g        router.Group
 	machine  *fsm.Machine
 	m        *placement.Move
-	turn     turn
+	turn     *turn // shared by the moves of a batch
 	progress *jobs.Run
 
 	out      *fsm.Departure
 	seq, sum uint64
 	bytes    int
-}
-
-// run carries the move to its end, or aborts it.
-func (c *carrier) run(ctx context.Context) {
-	if !router.Pause(ctx, moveRetry*time.Duration(min(c.m.Tries, 50))) || !c.turn.take(ctx) {
-		return
-	}
-	begin := time.Now()
-	gap, err := c.carry(ctx)
-	if err == nil {
-		c.r.Log.Info("partition moved", "partition", c.m.Partition, "from", c.m.From, "to", c.m.To, "took", time.Since(begin).Round(time.Millisecond), "gap", gap.Round(time.Microsecond), "bytes", c.bytes)
-		c.turn.rest(ctx)
-		return
-	}
-	c.turn.give()
-	c.abort(ctx, err)
 }
 
 // abort has the move end and begin anew, unless it was committed.
@@ -228,25 +248,27 @@ func (c *carrier) abort(ctx context.Context, why error) {
 
 var errMoveOver = errors.New("another leader of the group carried the move")
 
-// carry moves the partition. gap is how long nobody served it.
-func (c *carrier) carry(ctx context.Context) (gap time.Duration, err error) {
+// start sends the partition's rows. The caller closes the carrier, also after an error.
+func (c *carrier) start(ctx context.Context) (err error) {
+	c.r.carried.Store(c.m.Number, true)
 	if phase, number := c.machine.Moving(c.m.Partition); number == c.m.Number && phase != fsm.MoveOver {
-		return 0, errMoveOver
+		return errMoveOver
 	}
 	if c.out, err = c.machine.Depart(c.m.Partition); err != nil {
-		return 0, err
+		return err
 	}
-	defer c.out.Close()
 	if err := c.send(ctx, &fsm.Move{Begin: &fsm.MoveBegin{From: c.m.From}}); err != nil {
-		return 0, err
+		return err
 	}
-	if err := c.catchUp(ctx); err != nil {
-		return 0, err
+	c.turn.began = time.Now() // only rows call for a rest
+	return c.catchUp(ctx)
+}
+
+func (c *carrier) close() {
+	if c.out != nil {
+		c.out.Close()
 	}
-	if err := c.awaitTarget(ctx); err != nil {
-		return 0, err
-	}
-	return c.handOver(ctx)
+	c.r.carried.Delete(c.m.Number)
 }
 
 // catchUp sends rows until the partition can be fenced.
@@ -282,33 +304,19 @@ func (b *backlog) ends(left int) bool {
 	return left <= moveLag || b.rounds > moveRounds
 }
 
-// awaitTarget waits until the target could go on with the partition, and nothing else postpones the handover.
-func (c *carrier) awaitTarget(ctx context.Context) error {
-	for begin := time.Now(); ; {
-		state, err := c.machine.MoveState(c.m.Partition)
-		if err != nil {
-			return err
-		}
-		v := c.r.Opts.Placement.View()
-		switch {
-		case v.BuildsValues():
-			err = api.Refuse(api.CodeUnavailable, "a unique or global index is being built")
-		case c.r.commits.SnapshotsNeedQuiet():
-			err = api.Refuse(api.CodeUnavailable, "queries are waiting for a consistent snapshot")
-		default:
-			err = c.r.callMove(ctx, c.m.To, moveCheck, []fsm.Command{c.command(&fsm.Move{Finish: &fsm.MoveFinish{State: state}})})
-		}
-		if err == nil {
-			return nil
-		}
-		c.turn.give()
-		if time.Since(begin) > moveWait || !router.Pause(ctx, moveTick) || !c.turn.take(ctx) {
-			return err
-		}
-		if err := c.catchUp(ctx); err != nil { // what changes meanwhile
-			return err
-		}
+// checkTarget returns nil if the target could go on with the partition, and nothing else postpones the handover.
+func (c *carrier) checkTarget(ctx context.Context) error {
+	switch {
+	case c.r.Opts.Placement.View().BuildsValues():
+		return api.Refuse(api.CodeUnavailable, "a unique or global index is being built")
+	case c.r.commits.SnapshotsNeedQuiet():
+		return api.Refuse(api.CodeUnavailable, "queries are waiting for a consistent snapshot")
 	}
+	state, err := c.machine.MoveState(c.m.Partition)
+	if err != nil {
+		return err
+	}
+	return c.r.callMove(ctx, c.m.To, moveCheck, []fsm.Command{c.command(&fsm.Move{Finish: &fsm.MoveFinish{State: state}})})
 }
 
 // handOver fences the partition, sends what is left, and has the move committed.
