@@ -7,7 +7,11 @@ func TestDefaultPartitionsServeManyGroups(t *testing.T) {
 	var owners []GroupID
 	groups := 0
 	for groups < 1000 {
+		before := groups
 		groups = EvenGroups(groups+groups/8+1, DefaultPartitions)
+		if groups <= before {
+			t.Fatalf("the cluster cannot grow beyond %d groups", before)
+		}
 		var err error
 		if owners, err = ComputeMap(groupIDs(groups), DefaultPartitions, owners); err != nil {
 			t.Fatal(err)
