@@ -201,3 +201,15 @@ func TestCachedIDsAtTimestamp(t *testing.T) {
 		}
 	}
 }
+
+// The build of a unique index reads without an epoch, also after a rename has bound the collection to a later one.
+func TestShortScanOfABoundCollection(t *testing.T) {
+	r := newSpreadReplica(t, 101)
+	r.write(api.OpPut, rand.New(rand.NewPCG(1, 0)).Perm(200)...)
+	r.do(Command{Raise: &Raise{To: placement.LatestLevel}})
+	r.do(Command{SetIndexes: &SetIndexes{Collection: 1, At: 1, Bound: 9}})
+	own := Footprint{Ranges: []Range{{Collection: 1, Expected: 20}}}
+	if ids, _ := firstIDs(t, r.Read(0, own), "", false, 20); len(ids) != 20 {
+		t.Errorf("the scan has found %q", ids)
+	}
+}

@@ -1,7 +1,9 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
+	"math"
 	"slices"
 	"strings"
 
@@ -63,6 +65,7 @@ func (s *snapshot) iterateCached(in int, after string, reverse bool, fn func(pla
 		return err
 	}
 	r := &s.of.Ranges[in]
+	epoch := cmp.Or(r.Epoch, math.MaxUint64) // 0 is the group's own leader, whose map is never stale
 	left := allIDs
 	if after != "" {
 		left = left.after(after, reverse)
@@ -85,7 +88,7 @@ func (s *snapshot) iterateCached(in int, after string, reverse bool, fn func(pla
 				continue
 			}
 			var refusal error
-			d, refusal, err = s.get(&ReadKey{Partition: x.Partition, Epoch: s.epochOf(r), Collection: r.Collection, ID: x.ID}, 0)
+			d, refusal, err = s.get(&ReadKey{Partition: x.Partition, Epoch: epoch, Collection: r.Collection, ID: x.ID}, 0)
 			if e, ok := refusal.(*Error); ok && (e.Code == api.CodeNotFound || e.Code == api.CodeVersionNotFound) {
 				continue
 			}
@@ -98,14 +101,6 @@ func (s *snapshot) iterateCached(in int, after string, reverse bool, fn func(pla
 		}
 	}
 	return nil
-}
-
-// epochOf is the epoch with which the documents of a range are looked up.
-func (s *snapshot) epochOf(r *Range) placement.Epoch {
-	if r.Epoch == 0 {
-		return s.m.view.Load().newest
-	}
-	return r.Epoch
 }
 
 // readIDs is idCache.first from the engine. It adds the IDs to the cache.
