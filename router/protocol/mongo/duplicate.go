@@ -55,7 +55,9 @@ func (c *call) duplicated(ctx context.Context, collection string, document doc.R
 		}
 		other := c.holder(ctx, collection)(text[from+len(by) : at])
 		if document == nil && other == nil { // a policy hides it, so only the message has the value
-			return err
+			e := refuseDuplicate(collection, index, doc.EmptyMap(), nil)
+			e.Text = strings.TrimSuffix(e.Text, shellKey(e.duplicate.value)) + text
+			return e
 		}
 		if document == nil {
 			document, other = other, nil

@@ -43,7 +43,8 @@ func TestUniqueIndexRefused(t *testing.T) {
 }
 
 // The build fails, or the index is dropped, after it has rejected a write and before the response is written.
-func TestDuplicateOfAnIndexThatEnds(t *testing.T) {
+// Or a policy hides the other document.
+func TestDuplicateWithoutIndexOrHolder(t *testing.T) {
 	c := routertest.NewFakeCluster(t, 1, 1)
 	c.Put("n1", "d.c", "a", routertest.M{"k": 1})
 	c.Put("n1", "d.c", "b", routertest.M{"k": 1})
@@ -59,5 +60,10 @@ func TestDuplicateOfAnIndexThatEnds(t *testing.T) {
 		if !strings.Contains(got.Error(), "E11000 duplicate key error collection: d.c index: "+name+want) {
 			t.Errorf("%s: %v", name, got)
 		}
+	}
+	hidden := api.Refuse(api.CodeDuplicateValue, "d.c/c: k 1 is held by another document (unique index k_1)")
+	got, ok := write.duplicated(t.Context(), "d.c", nil, hidden).(*Error)
+	if !ok || got.duplicate == nil || !strings.HasPrefix(got.Text, "E11000") || !strings.Contains(got.Text, "k 1 is held") {
+		t.Errorf("an update under a policy: %v", got)
 	}
 }
