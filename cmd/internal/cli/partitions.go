@@ -18,8 +18,8 @@ func (a *app) partitionCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "groups", Usage: "change the number of shard groups",
 		Description: `Adds or removes shard groups while the cluster stays online. It moves the fewest
-partitions needed to distribute them evenly. --set fixes the number. With --auto,
-the cluster adds groups when its nodes, its size or its writes call for them.
+partitions needed to bring each group near the average. --set fixes the number. With
+--auto, the cluster adds groups when its nodes, its size or its writes call for them.
 
 Examples:
   idb cluster groups --auto
@@ -46,7 +46,7 @@ Examples:
 cluster stays online. Requests pause briefly at the cutover. A failed move restarts
 automatically. idb cluster status shows the progress.
 
---stop cancels the moves of the given partitions.
+--stop cancels the moves of the given partitions. That also ends a --wait for them.
 
 Examples:
   idb cluster move 17 g3

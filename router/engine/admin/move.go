@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
@@ -40,32 +41,22 @@ func (o *Operator) move(ctx context.Context, v *placement.View, req *api.Members
 // stopMoves aborts the moves of some partitions. A move may be committed or restarted meanwhile, so the
 // result is read from the map.
 func (o *Operator) stopMoves(ctx context.Context, v *placement.View, named []uint32) (*api.MembersReply, error) {
-	stay, gone, restarting := 0, 0, 0
-	for _, m := range v.Moves {
-		if !slices.Contains(named, uint32(m.Partition)) || m.Phase == placement.MoveAborted && !m.Again {
-			continue
-		}
-		if m.Phase == placement.MoveCopying {
-			abort := &placement.EndMove{Number: m.Number, Reason: "an operator has ended it"}
-			if _, err := o.opts.Placement.Propose(ctx, placement.Command{EndMove: abort}); err != nil {
-				return nil, err
-			}
-		}
-		after := o.opts.Placement.View()
-		now := after.MoveOf(m.Partition)
-		switch {
-		case after.Owner(m.Partition) != m.From:
-			gone++
-		case now != nil && (now.Again || now.Phase == placement.MoveCopying):
-			restarting++
-		default:
+	moves := slices.DeleteFunc(slices.Clone(v.Moves), func(m placement.Move) bool {
+		return !slices.Contains(named, uint32(m.Partition)) || m.Phase == placement.MoveAborted && !m.Again
+	})
+	if err := o.abortMoves(ctx, moves); err != nil {
+		return nil, err
+	}
+	stay, gone := 0, 0
+	for _, m := range moves {
+		if o.opts.Placement.View().Owner(m.Partition) == m.From {
 			stay++
+		} else {
+			gone++
 		}
 	}
 	text := "none of the partitions is moving; nothing was changed"
 	switch {
-	case restarting > 0:
-		return nil, api.Refuse(api.CodeUnavailable, "%d of the moves are restarting after a failure (retry)", restarting)
 	case stay > 0 && gone > 0:
 		text = fmt.Sprintf("%d of the partitions stay where they are, %d have moved already", stay, gone)
 	case stay > 0:
@@ -74,6 +65,33 @@ func (o *Operator) stopMoves(ctx context.Context, v *placement.View, named []uin
 		text = fmt.Sprintf("%d of the partitions have moved already, nothing was done", gone)
 	}
 	return &api.MembersReply{Text: text, Topology: o.opts.Placement.View().Topology()}, nil
+}
+
+// abortMoves returns when none of the moves' partitions is being copied, or will be again.
+func (o *Operator) abortMoves(ctx context.Context, moves []placement.Move) error {
+	for {
+		ended := true
+		for _, first := range moves {
+			m := o.opts.Placement.View().MoveOf(first.Partition)
+			if m == nil || m.Phase != placement.MoveCopying && !m.Again {
+				continue
+			}
+			ended = false
+			if m.Again {
+				continue // it can be aborted when it has restarted
+			}
+			abort := &placement.EndMove{Number: m.Number, Reason: "an operator has ended it"}
+			if _, err := o.opts.Placement.Propose(ctx, placement.Command{EndMove: abort}); err != nil {
+				return err
+			}
+		}
+		if ended {
+			return nil
+		}
+		if !router.Pause(ctx, 20*time.Millisecond) {
+			return api.Refuse(api.CodeUnavailable, "a move is restarting after a failure (retry)")
+		}
+	}
 }
 
 func partitions(n int) string {

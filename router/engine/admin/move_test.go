@@ -3,7 +3,9 @@ package admin
 import (
 	"context"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
@@ -55,19 +57,31 @@ func TestStopMoves(t *testing.T) {
 }
 
 func TestStopMoveThatEndsMeanwhile(t *testing.T) {
-	for want, end := range map[string]placement.EndMove{"have moved already": {Number: 2, Commit: true}, "restarting": {Number: 2, Again: true}} {
-		o, service := movingOperator(t)
-		before := service.View()
-		if err := router.Propose(t.Context(), service, placement.Command{EndMove: &end}); err != nil {
-			t.Fatal(err)
-		}
-		reply, err := o.move(t.Context(), before, &api.MembersRequest{Partitions: []uint32{1}})
-		if err != nil {
-			reply = &api.MembersReply{Text: err.Error()}
-		}
-		if !strings.Contains(reply.Text, want) || (api.CodeOf(err) == api.CodeUnavailable) != end.Again {
-			t.Errorf("got %q (%v), want %q", reply.Text, err, want)
-		}
+	for want, end := range map[string]placement.EndMove{"have moved": {Number: 2, Commit: true}, "stay": {Number: 2, Again: true}} {
+		synctest.Test(t, func(t *testing.T) {
+			o, service := movingOperator(t)
+			propose := func(c placement.Command) {
+				if err := router.Propose(t.Context(), service, c); err != nil {
+					t.Error(err)
+				}
+			}
+			before := service.View()
+			propose(placement.Command{EndMove: &end})
+			var stop sync.WaitGroup
+			stop.Go(func() {
+				reply, err := o.move(t.Context(), before, &api.MembersRequest{Partitions: []uint32{1}})
+				if err != nil || !strings.HasPrefix(reply.Text, "1 of the partitions "+want) {
+					t.Errorf("got %+v, %v, want %q", reply, err, want)
+				}
+			})
+			synctest.Wait()
+			propose(placement.Command{MoveDone: &placement.MoveDone{Number: 2, Group: 1}})
+			propose(placement.Command{MoveDone: &placement.MoveDone{Number: 2, Group: 2}})
+			stop.Wait()
+			if m := service.View().MoveOf(1); m != nil && m.Phase == placement.MoveCopying {
+				t.Error("the partition still moves")
+			}
+		})
 	}
 }
 
