@@ -33,6 +33,45 @@ const maxCombined = 100 * MaxKeys
 // elementKeys is arrayKeys for Version2.
 func (x *Index) elementKeys(k *Keys, body doc.Raw) {
 	k.Traits, k.list = Many, k.list[:0]
+	isPosition := func(i int) bool { return i >= 0 }
+	simple := len(x.fields) == 1 && !x.spec.Sparse && !slices.ContainsFunc(x.fields[0].index, isPosition)
+	if simple && x.pathKeys(k, body, x.fields[0].names) {
+		k.list = distinct(k.list)
+		return
+	}
+	x.expandedKeys(k, body)
+}
+
+// pathKeys is expansion.members for an index of one field, whose keys need no tuples. It gives up when the keys,
+// with their duplicates, exceed a limit.
+func (x *Index) pathKeys(k *Keys, v doc.Raw, names []string) (fits bool) {
+	if len(names) == 0 {
+		start := len(k.buf)
+		k.buf = x.appendField(k.buf, 0, v, &k.Traits)
+		k.list = append(k.list, slices.Clip(k.buf[start:]))
+		return len(k.list) <= MaxKeys && len(k.buf) <= MaxValuesBytes
+	}
+	if v.Kind() != doc.KindMap {
+		return x.pathKeys(k, nil, nil)
+	}
+	child, _ := doc.Field(v, names[0])
+	switch {
+	case child.Kind() != doc.KindArray:
+		return x.pathKeys(k, child, names[1:])
+	case child.Len() == 0:
+		return x.pathKeys(k, undefined, names[1:])
+	}
+	for it := child.Iter(); it.Next(); {
+		if !x.pathKeys(k, it.Value(), names[1:]) {
+			return false
+		}
+	}
+	return true
+}
+
+// expandedKeys is elementKeys for any index.
+func (x *Index) expandedKeys(k *Keys, body doc.Raw) {
+	k.Traits, k.list = Many, k.list[:0]
 	all := make([]cursor, len(x.fields))
 	for i := range all {
 		all[i].field = i
