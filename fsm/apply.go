@@ -142,7 +142,7 @@ type applier struct {
 	rebound bool // the batch has changed a collection's bound
 
 	reader *mvcc.Reader        // the state at the last commit; opened when needed
-	absent map[string]struct{} // keys of documents that reader has not found for an intent
+	absent map[string]struct{} // keys of documents that, by an intent, had no row at the last commit
 	batch  *mvcc.Batch
 	dirtyB bool // the batch holds something
 
@@ -665,8 +665,8 @@ func (a *applier) commit() error {
 func (a *applier) close() (err error) {
 	if a.reader != nil {
 		err = a.reader.Close()
-		a.reader, a.absent = nil, nil
 	}
+	a.reader, a.absent = nil, nil
 	if a.batch != nil {
 		err = errors.Join(err, a.batch.Close())
 		a.batch = nil

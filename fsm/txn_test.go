@@ -420,3 +420,17 @@ func TestOperations(t *testing.T) {
 	}
 	r.verify()
 }
+
+// A resolved insert needs no lookup. A later batch of the same call of Apply must still find its document.
+func TestUpdateAfterResolvedInsert(t *testing.T) {
+	r := newTxnRig(t)
+	expect(t, "prepare", r.step(110, prepare(1, 1, writes(t, "a", `{"n":1}`))), txn.Prepared, 110)
+	resolve := Command{Time: 120, Txn: &Txn{ID: txnID(1), Partition: 1, Epoch: 1, Resolve: &Resolve{Commit: true, At: 120}}}
+	endBatch := Command{BuildIndex: &BuildIndex{Collection: 2, Index: 1, Documents: 1, Bytes: 1}}
+	item := api.WriteItem{RequestID: request(130, 1), Op: api.OpUpdate, ID: "a", Body: body(t, `{"$inc":{"n":1}}`)}
+	update := Command{Time: 130, Write: &Write{Partition: 1, Epoch: 1, Collection: 1, Item: item}}
+	r.mustApply(mustEntry(t, r.index+1, resolve), mustEntry(t, r.index+2, endBatch), mustEntry(t, r.index+3, update))
+	if _, version, _ := r.get(1, "a"); version != 2 {
+		t.Errorf("the document has version %d", version)
+	}
+}

@@ -392,6 +392,9 @@ func (a *applier) realise(p placement.PartitionID, by audit.By, intents []txn.In
 		}
 		a.key = mvcc.AppendDocument(a.key[:0], a.m.group, p, n.Collection, n.ID)
 		before, inBatch := a.docs[string(a.key)]
+		if n.Version == 1 { // the intent has found no row, not even a tombstone
+			a.noteAbsent()
+		}
 		current, found, size, err := a.current(api.OpPut, before, inBatch)
 		if err != nil {
 			return err
