@@ -99,6 +99,9 @@ func (c *accepted) Write(p []byte) (int, error) {
 	return c.stream.Write(p)
 }
 
+// NetConn returns the underlying connection, as tls.Conn does.
+func (c *accepted) NetConn() net.Conn { return c.Conn }
+
 // CloseWrite ends what is sent; the other side may go on.
 func (c *accepted) CloseWrite() error {
 	if err := c.begin(); err != nil {
@@ -126,6 +129,9 @@ const gatherBytes = 4 << 10
 func newGathered(nc net.Conn) *gathered {
 	return &gathered{Conn: nc, buffer: bufio.NewReaderSize(nc, gatherBytes)}
 }
+
+// NetConn returns the underlying connection, as tls.Conn does.
+func (g *gathered) NetConn() net.Conn { return g.Conn }
 
 func (g *gathered) Read(p []byte) (int, error) {
 	if g.plain && g.buffer != nil && g.buffer.Buffered() == 0 {

@@ -18,8 +18,8 @@ import (
 //
 //	send, send, send → | queued | → | being written | → socket
 //
-// Only the writer, a goroutine of its own, writes: a sender never waits for a
-// slow peer.
+// The writer is a goroutine of its own, so a sender never waits for a slow peer.
+// For the exception, see writeDirectly.
 type outbox struct {
 	nc net.Conn
 	// failed is told once why nothing can be sent any more.
@@ -33,6 +33,7 @@ type outbox struct {
 	spare  []byte // the other buffer, empty
 	busy   bool   // the writer is writing, or has been woken
 	err    error  // set once; nothing is sent after it
+	broken error  // of a direct write; the writer reports it
 	taken  uint64 // bytes ever taken for writing
 	added  uint64 // bytes ever appended
 	held   int    // bytes in the two buffers, written or not
@@ -175,6 +176,12 @@ func (o *outbox) put(f *outgoing, limit int) (start uint64, room <-chan struct{}
 		return start, nil, nil
 	}
 	o.busy = true
+	if f.isUrgent() && len(o.queued) <= directBytes && hasRoom(o.nc) {
+		buf := o.takeLocked()
+		o.mu.Unlock()
+		o.writeDirectly(buf)
+		return start, nil, nil
+	}
 	o.mu.Unlock()
 	o.wake <- struct{}{} // never blocks: busy was false, so none is pending
 	return start, nil, nil
@@ -236,6 +243,11 @@ func (o *outbox) run() {
 		// Whoever is ready to send now may do so first: one write for all.
 		runtime.Gosched()
 		o.mu.Lock()
+		if err := o.broken; err != nil {
+			o.mu.Unlock()
+			o.fail(err)
+			return
+		}
 		for o.err == nil {
 			if len(o.queued) == 0 {
 				o.restLocked()
