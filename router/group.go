@@ -47,6 +47,8 @@ type Group interface {
 	// Glance is a nonblocking optimistic read of this replica. BeginUnchanged validates it at the leader.
 	Glance(f fsm.Footprint) *fsm.Glance
 	BeginUnchanged(s *fsm.Seen, batch *shardgroup.ConfirmationBatch) func(context.Context) (bool, error)
+	// BeginValidation precedes optimistic reads of this replica alone.
+	BeginValidation() shardgroup.Validation
 
 	// Wholly runs read and reports whether it saw all partitions that the newest map assigns to the group.
 	Wholly(read func() error) (whole bool, err error)

@@ -41,6 +41,9 @@ func TestVoteConfirms(t *testing.T) {
 		r, err := c.leader(1, "n1").Propose(ctxFor(t, time.Second), write(api.OpPut, "a", raw(t, map[string]any{"v": 2})))
 		return err == nil && r.Wire.Error == nil
 	})
+	if unchanged, _ := l.BeginValidation()(ctxFor(t, 500*time.Millisecond), &fsm.Seen{Since: l.Machine().Applied()}); unchanged {
+		t.Error("a deposed leader has validated a read")
+	}
 	for name, v := range map[string]Vote{
 		"a later term":        c.group("n2", 1).Vote(),
 		"its own":             l.Vote(),

@@ -287,15 +287,27 @@ func (g FakeReplica) BeginUnchanged(s *fsm.Seen, _ *shardgroup.ConfirmationBatch
 		g.Core.Looks(true)
 	}
 	err := g.confirm()
-	return func(context.Context) (bool, error) {
-		if err != nil {
-			return false, err
+	return func(context.Context) (bool, error) { return g.unchanged(s, err) }
+}
+
+func (g FakeReplica) BeginValidation() shardgroup.Validation {
+	err := g.confirm()
+	return func(_ context.Context, s *fsm.Seen) (bool, error) {
+		if g.Core.Looks != nil {
+			g.Core.Looks(true)
 		}
-		if holders, err := g.Core.Machine.Touching(s); len(holders) > 0 || err != nil {
-			return false, err
-		}
-		return g.Core.Machine.Unchanged(s)
+		return g.unchanged(s, err)
 	}
+}
+
+func (g FakeReplica) unchanged(s *fsm.Seen, unconfirmed error) (bool, error) {
+	if unconfirmed != nil {
+		return false, unconfirmed
+	}
+	if holders, err := g.Core.Machine.Touching(s); len(holders) > 0 || err != nil {
+		return false, err
+	}
+	return g.Core.Machine.Unchanged(s)
 }
 
 // InVirtualTime runs a test that depends on short timeouts, which a busy machine cannot make expire there.

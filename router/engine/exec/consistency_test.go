@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -265,5 +267,64 @@ func TestSmallFindSkipsForDistinct(t *testing.T) {
 		c.Put("n1", "items", id, M{"city": nil, "n": 2})
 		check("city", `{}`, 200)
 		c.One("n1", "items", api.WriteItem{Op: api.OpPut, ID: id, Body: Value(t, `{"city":"Rome"}`)})
+	}
+}
+
+// A find in one group confirms the leadership before it reads, and one in several groups afterwards. Both see a
+// write that follows their read.
+func TestSmallFindConfirmsOneGroupEarly(t *testing.T) {
+	for groups := 1; groups <= 2; groups++ {
+		c := NewFakeCluster(t, 3, groups)
+		FillItems(t, c, 20)
+		c.CreateIndex(t, "items", By("city"))
+		// find runs a function before the first validation.
+		find := func(between func()) (found int, validations int64) {
+			var count atomic.Int64
+			for _, core := range c.Groups {
+				core.SetLeader("n1")
+				core.Looks = func(validates bool) {
+					if validates && count.Add(1) == 1 {
+						between()
+					}
+				}
+			}
+			docs, last, err := c.Find(t.Context(), "n1", &api.FindRequest{Collection: "items", Filter: Value(t, `{"city":"Bern"}`), NoCursor: true})
+			if err != nil || last.Time != 0 {
+				t.Fatalf("%d groups: the find was not optimistic: %v", groups, err)
+			}
+			return len(docs), count.Load()
+		}
+		found, _ := find(func() {
+			item := api.WriteItem{Op: api.OpPut, ID: "new", Body: Value(t, `{"city":"Bern"}`)}
+			if _, err := c.Write("n1", &api.WriteRequest{Collection: "items", Items: []api.WriteItem{item}}); err != nil {
+				t.Error(err)
+			}
+		})
+		if found != 1 {
+			t.Errorf("%d groups: the validation has missed a write", groups)
+		}
+		_, validations := find(func() {
+			for _, core := range c.Groups {
+				core.SetLeader("n2")
+			}
+		})
+		if retried := validations > int64(groups); retried != (groups > 1) {
+			t.Errorf("%d groups: %d validations if the leader changes after the read", groups, validations)
+		}
+	}
+}
+
+// An index that decides the filter does not tell which element has matched.
+func TestSmallFindProjectsMatchedElement(t *testing.T) {
+	c := NewFakeCluster(t, 1, 1)
+	item := api.WriteItem{Op: api.OpPut, ID: "a", Body: Value(t, `{"tags":["x","y"]}`)}
+	if _, err := c.Write("n1", &api.WriteRequest{Collection: "items", Items: []api.WriteItem{item}}); err != nil {
+		t.Fatal(err)
+	}
+	c.CreateIndex(t, "items", By("tags"))
+	q := api.FindRequest{Collection: "items", Filter: Value(t, `{"tags":"y"}`), Fields: Value(t, `{"tags.$":1,"_id":0}`), NoCursor: true, RequireIndex: true}
+	docs, _, err := c.Find(t.Context(), "n1", &q)
+	if err != nil || len(docs) != 1 || !slices.Equal(docs[0].Body, Value(t, `{"tags":["y"]}`)) {
+		t.Errorf("got %v: %v", docs, err)
 	}
 }

@@ -44,6 +44,7 @@ type groupRead struct {
 	part
 	seen   *fsm.Seen
 	result *scan.Result
+	local  bool // it has read this node's replica
 	valid  bool // the leader has confirmed that nothing changed
 }
 
@@ -92,13 +93,14 @@ func (f *findExecution) readValidated(ctx context.Context, o *optimisticRead) (*
 	f.optimistic, f.progress = o, progress{past: scan.Position{ID: f.want.After}}
 	ids, groups := f.ids, f.groups
 	defer func() { f.ids, f.groups = ids, groups }()
+	validate := f.beginValidation()
 	page, err := f.execute(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if o.set != nil {
 		o.set.add(f)
-	} else if !f.validate(ctx) {
+	} else if !validate(ctx) {
 		return nil, errConflict
 	}
 	return page, nil
@@ -195,13 +197,14 @@ func (f *findExecution) readLocal(ctx context.Context, template *scan.Request, c
 			return err
 		}
 		f.r.countFind(ctx, &q, res)
-		f.optimistic.add(c, res, seen)
+		f.optimistic.add(c, res, seen).local = true
 	}
 	return nil
 }
 
-func (o *optimisticRead) add(c *shardCursor, res *scan.Result, seen *fsm.Seen) {
+func (o *optimisticRead) add(c *shardCursor, res *scan.Result, seen *fsm.Seen) *groupRead {
 	c.result, o.reads = res, append(o.reads, groupRead{part: c.part, seen: seen, result: res})
+	return &o.reads[len(o.reads)-1]
 }
 
 // len returns the size of the read set. o may be nil.
@@ -292,6 +295,32 @@ func readTracked(ctx context.Context, g router.Group, q *scan.Request) (*scan.Re
 	q.Optimistic = true
 	res, err := scan.Run(ctx, q, view)
 	return res, view.Seen(), err
+}
+
+// beginValidation returns validate, or its equivalent. If a find needs one group and this node leads it, the
+// leadership is confirmed while the find reads.
+func (f *findExecution) beginValidation() func(context.Context) bool {
+	o := f.optimistic
+	if o.set != nil || len(f.groups) != 1 {
+		return f.validate
+	}
+	group := f.groups[0].group
+	leader, _ := f.r.Locate(f.view, group, 0)
+	if leader == nil {
+		return f.validate
+	}
+	isUnchanged := leader.BeginValidation()
+	return func(ctx context.Context) bool {
+		if slices.ContainsFunc(o.reads, func(r groupRead) bool { return r.group != group || !r.local }) {
+			return f.validate(ctx)
+		}
+		for _, r := range o.reads {
+			if ok, err := isUnchanged(ctx, r.seen); !ok || err != nil {
+				return false
+			}
+		}
+		return true
+	}
 }
 
 // validate asks the leaders whether anything in the read set has changed. All reads must have finished.
