@@ -2,11 +2,8 @@ package mongo
 
 import (
 	"runtime"
-	"slices"
 	"sync"
 	"time"
-
-	"github.com/impossibledb/idb/placement"
 )
 
 // A driver chooses among the mongos whose hello takes at most 15 ms longer than the fastest one's. While a growing
@@ -33,9 +30,7 @@ func (s *Server) delaysHello() bool {
 	if s.set != nil || !hasOneGroup {
 		return false
 	}
-	nodes := s.o.Engine.Opts.Placement.View().Nodes
-	isRemote := func(n placement.Node) bool { return n.Region != nodes[0].Region }
-	if len(nodes) == 1 || slices.ContainsFunc(nodes, isRemote) {
+	if v := s.o.Engine.Opts.Placement.View(); len(v.Nodes) == 1 || v.Stretched() {
 		return false
 	}
 	return !leads || s.o.CPUTime != nil && s.cpu.isBusy(time.Now(), s.o.CPUTime)

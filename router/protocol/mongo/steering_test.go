@@ -12,7 +12,7 @@ import (
 
 func TestDriversAreSteeredToTheLeader(t *testing.T) {
 	for _, tc := range []struct {
-		name, set          string
+		name, set, region  string
 		nodes, groups      int
 		leader             placement.NodeID
 		fixed, busy, delay bool
@@ -23,13 +23,17 @@ func TestDriversAreSteeredToTheLeader(t *testing.T) {
 		{name: "one node", nodes: 1, groups: 1, leader: "n1", busy: true},
 		{name: "two groups", nodes: 3, groups: 2, leader: "n2"},
 		{name: "fixed groups", nodes: 3, groups: 1, leader: "n2", fixed: true},
+		{name: "two regions", nodes: 3, groups: 1, leader: "n2", region: "far"},
 		{name: "replica set", nodes: 3, groups: 1, leader: "n2", set: "rs0"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := routertest.NewFakeCluster(t, tc.nodes, tc.groups)
 			c.Groups[1].SetLeader(tc.leader)
-			c.Place(placement.Command{SetAutoGroups: &placement.SetAutoGroups{Request: c.RequestID(), On: !tc.fixed}})
 			e := routertest.Component[*engine.Engine](c.Nodes["n1"].Router)
+			leader, _ := e.Opts.Placement.View().Node(tc.leader)
+			leader.Region = tc.region
+			c.Place(placement.Command{UpsertNode: &placement.UpsertNode{Node: leader}})
+			c.Place(placement.Command{SetAutoGroups: &placement.SetAutoGroups{Request: c.RequestID(), On: !tc.fixed}})
 			routertest.Until(t, "the setting", func() bool { return e.Opts.Placement.View().AutoGroups != tc.fixed })
 			used := map[bool]time.Duration{true: 1000 * time.Hour}[tc.busy]
 			s, addr := serve(t, Options{Engine: e, ReplicaSet: tc.set, CPUTime: func() time.Duration { return used }})
