@@ -30,6 +30,11 @@ part_long-proof() {
     long $("$GO" list $proof/... | grep -vE '/(chaos|sim)$')
 }
 
+# the compatibility matrix with the default number of partitions
+part_matrix() {
+    gotest $proof/matrix -short -partitions 1021
+}
+
 # real processes under faults
 part_chaos() {
     gotest $proof/chaos -idb "$PWD/bin/idb" -outage 1m

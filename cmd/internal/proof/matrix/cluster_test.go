@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"io/fs"
 	"net"
@@ -30,10 +31,9 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
-const (
-	password   = "a password for the matrix"
-	partitions = 3
-)
+const password = "a password for the matrix"
+
+var partitions = flag.Int("partitions", 3, "partitions of each cluster")
 
 // Exit codes of idb.
 const (
@@ -58,7 +58,7 @@ func (w *world) newCluster() *cluster { return w.newClusterWithClock(0) }
 func (w *world) newClusterWithClock(offset time.Duration) *cluster {
 	name := []string{"eu", "us"}[len(w.clusters)]
 	c := &cluster{w: w, name: name, dial: w.net.Join("client-" + name).Dial}
-	c.sim = sim.NewCluster(sim.ClusterOptions{Nodes: 1, Shards: 2, Partitions: partitions, Net: w.net, Prefix: name + "-", Features: testFeatures})
+	c.sim = sim.NewCluster(sim.ClusterOptions{Nodes: 1, Shards: 2, Partitions: *partitions, Net: w.net, Prefix: name + "-", Features: testFeatures})
 	w.clusters = append(w.clusters, c)
 	c.sim.Node(name + "-n1").Jump(offset)
 	w.check(c.sim.Form(w.ctx))

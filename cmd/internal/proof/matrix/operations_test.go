@@ -1,6 +1,7 @@
 package matrix
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -70,8 +71,8 @@ func moment() string {
 // mistake inserts a document, makes it the parent of the others, and deletes two. Some samples reject the latter.
 func (c collection) mistake() {
 	id := "new"
-	for api.Partition(c.String(), "", id, partitions) != 0 { // a job meets it before its children
-		id += "0"
+	for n := 0; api.Partition(c.String(), "", id, uint32(*partitions)) != 0; n++ { // a job meets it before its children
+		id = fmt.Sprint("new", n)
 	}
 	c.insert(c.w.insertion(), id, 8, "ada", "blue")
 	for _, command := range []string{
