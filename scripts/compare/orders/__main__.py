@@ -4,6 +4,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from itertools import count
@@ -33,11 +34,17 @@ def main() -> int:
         chosen = [s for s in chosen if s.name != "transactions"]  # a standalone MongoDB has none
 
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # unwinds the stack, which ends the servers
+    results = [report.Result(step) for step in chosen]
+    loads = [result for result in results if result.step.kind is Kind.LOAD]
+    for number in range(settings.rounds, 1, -1):  # a load needs empty clusters, and the other steps follow round 1
+        with ExitStack() as stack:
+            clusters = start(settings, stack)
+            for result in loads:
+                measure(settings, clusters, result, [number])
     with ExitStack() as stack:
-        clusters = [SYSTEMS[peer](settings, stack) for peer in settings.peers]
-        for cluster in clusters:
-            cluster.start()
-        results = [measure(settings, clusters, step) for step in chosen]
+        clusters = start(settings, stack)
+        for result in results:
+            measure(settings, clusters, result, rounds_of(settings, result.step))
         print(describe(settings, clusters), end="\n\n")
         resident_mib = {cluster.name: cluster.resident_mib() for cluster in clusters}
         print(report.table(results, resident_mib, settings.nodes), flush=True)
@@ -48,15 +55,27 @@ def main() -> int:
     return 1 if any(result.failure for result in results) else 0
 
 
-def measure(settings: Settings, clusters: list[Cluster], step: Step) -> report.Result:
-    """Runs the rounds of a step. The systems alternate in going first, and round 0 is a warm-up."""
-    result = report.Result(step)
+def start(settings: Settings, stack: ExitStack) -> list[Cluster]:
+    clusters = [SYSTEMS[peer](settings, stack) for peer in settings.peers]
+    for cluster in clusters:
+        cluster.start()
+    return clusters
+
+
+def rounds_of(settings: Settings, step: Step) -> range:
+    """Returns the rounds that run on the same clusters."""
     first = 0 if step.kind in (Kind.READ, Kind.SMALL_READ) else 1
     last = 1 if step.kind is Kind.LOAD else settings.rounds
-    for number in range(first, last + 1):
+    return range(first, last + 1)
+
+
+def measure(settings: Settings, clusters: list[Cluster], result: report.Result, rounds: Sequence[int]) -> None:
+    """Adds rounds to a step's result. The systems alternate in going first, and round 0 is a warm-up."""
+    step = result.step
+    for number in rounds:
         answers = []
         for cluster in clusters if number % 2 else clusters[::-1]:
-            await_idle(clusters, seconds=10 if number == first else 1)
+            await_idle(clusters, seconds=10 if number == rounds[0] else 1)
             trial = Trial(settings, cluster, step, number)
             try:
                 answers.append(step.run(trial))
@@ -64,7 +83,8 @@ def measure(settings: Settings, clusters: list[Cluster], step: Step) -> report.R
                 if step.kind is Kind.LOAD:
                     raise
                 log(f"{step.name}: {cluster.name}: {error}")
-                return report.Result(step, failure=f"{cluster.name} failed")
+                result.failure = f"{cluster.name} failed"
+                return
             if number > 0:
                 result.trials.setdefault(cluster.name, []).append(trial)
             log(
@@ -74,7 +94,6 @@ def measure(settings: Settings, clusters: list[Cluster], step: Step) -> report.R
         if answers[0] != answers[-1]:
             result.failure = "answers differ"
             log(f"{step.name}: the answers differ: {difference(answers[0], answers[-1])}")
-    return result
 
 
 def await_idle(clusters: list[Cluster], seconds: int) -> None:

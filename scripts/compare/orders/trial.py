@@ -66,7 +66,7 @@ class Trial:
 
 
 class Kind(Enum):
-    LOAD = "load"  # always runs, once
+    LOAD = "load"  # always runs, with new clusters for each round
     SMALL_READ = "small reads"  # runs once more before it is measured
     READ = "reads"  # likewise
     WRITE = "writes"
