@@ -76,6 +76,8 @@ type Newest struct {
 	wanted atomic.Bool   // somebody has looked lately
 	tired  atomic.Bool   // it was not worth it lately
 	hits   atomic.Uint64 // of this trial
+	// declined counts the fills since the last batch of a rest.
+	declined atomic.Uint32
 
 	// What the writer alone knows.
 	batches int // of this trial
@@ -86,10 +88,12 @@ type Newest struct {
 // Every trialBatches batches it is asked whether it is worth it: a put costs a
 // tenth of what a hit saves. If not nothing of the group is kept any more. If
 // that is because nobody looked, the next look begins anew; if there were looks
-// in vain (more documents than there is memory for), only after restBatches.
+// in vain (more documents than there is memory for), only after restBatches,
+// or after restFills reads without a batch in between: the writes may have ended.
 const (
 	trialBatches = 1024
 	restBatches  = 16 * trialBatches
+	restFills    = 256
 	putsPerHit   = 8
 )
 
@@ -144,8 +148,10 @@ func (g *Newest) Begin() bool {
 		if g.batches, g.puts = 0, 0; worth {
 			return true
 		}
+		g.rest = 0
 		if looked {
 			g.rest = restBatches
+			g.declined.Store(0)
 			g.tired.Store(true)
 		}
 		g.life.Store(0)
@@ -153,6 +159,7 @@ func (g *Newest) Begin() bool {
 	}
 	if g.rest > 0 {
 		g.rest--
+		g.declined.Store(0)
 		return false
 	}
 	g.tired.Store(false)
@@ -173,8 +180,14 @@ func (g *Newest) Kept() bool { return g.life.Load() != 0 }
 // been. Nothing is filled then, nor if something newer may be known.
 func (g *Newest) Fill(doc []byte, r *Row, changed func() bool) {
 	need := newestFixed + len(doc) + roomFor(len(r.Body))
-	if len(r.Body) > maxNewestBody || need > g.n.most || g.tired.Load() {
+	if len(r.Body) > maxNewestBody || need > g.n.most {
 		return
+	}
+	if g.tired.Load() {
+		if g.declined.Add(1) < restFills {
+			return
+		}
+		g.tired.Store(false)
 	}
 	if g.life.Load() == 0 {
 		g.life.CompareAndSwap(0, g.n.life.Add(1))

@@ -186,3 +186,28 @@ func TestNewestBesideWriter(t *testing.T) {
 	stop.Store(true)
 	bg.Wait()
 }
+
+// A cache that has not paid during many writes serves the reads that follow them.
+func TestNewestResumesWhenWritesEnd(t *testing.T) {
+	g, key := &Newest{n: newNewestMemory(1 << 20)}, []byte("a")
+	read := func() (cached bool) {
+		g.Fill(key, &Row{}, func() bool { return false })
+		_, cached = g.Get(key, 0, nil)
+		return cached
+	}
+	for range trialBatches + 1 {
+		g.Get(key, 0, nil)
+		g.Begin()
+	}
+	for range 2 * restFills {
+		if g.Begin() || read() {
+			t.Fatal("the cache is in use during the writes")
+		}
+	}
+	for range restFills {
+		read()
+	}
+	if !read() || !g.Begin() {
+		t.Error("the cache is not in use after the writes")
+	}
+}
