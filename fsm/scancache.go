@@ -19,7 +19,7 @@ import (
 //  2. When those are twice the collection, the next such read builds an image as of its timestamp. For a small
 //     collection the first one does, because its scan consists mostly of seeks.
 //  3. A read at another timestamp derives its image from that one, with the documents that changed in between.
-//     If those are too many, the image is dropped and the count starts again.
+//     If those are too many, the image is dropped and the count starts again. A small one is rebuilt at once.
 //
 // Invariant: an image has the documents of all partitions of the group at a timestamp that was closed in all of
 // them. So it stays true without any work in Apply, until a move, an erasure or an installed Raft snapshot.
@@ -146,7 +146,7 @@ func (s *snapshot) UseScanCache() (cached bool, err error) {
 	small := bytes <= smallImageBytes && isThin(docs, len(scan.Partitions))
 	if e := s.m.images.find(scan.Collection, docs, small); e != nil {
 		keys := s.reader.Keys
-		s.image, err = s.imageFrom(e, scan)
+		s.image, err = s.imageFrom(e, scan, small)
 		s.reader.Keys = keys // a query's cost does not include the cache's
 	}
 	if s.imageLife != s.m.images.life.Load() { // some changes may have been removed meanwhile
@@ -156,7 +156,7 @@ func (s *snapshot) UseScanCache() (cached bool, err error) {
 }
 
 // imageFrom returns the image at the snapshot's timestamp, or nil.
-func (s *snapshot) imageFrom(e *cachedImage, scan *mvcc.Scan) (image *mvcc.Image, err error) {
+func (s *snapshot) imageFrom(e *cachedImage, scan *mvcc.Scan, small bool) (image *mvcc.Image, err error) {
 	cache, view := &s.m.images, s.m.view.Load()
 	if s.imageLife != cache.life.Load() {
 		return nil, nil // the reader may be older than the entry
@@ -173,10 +173,11 @@ func (s *snapshot) imageFrom(e *cachedImage, scan *mvcc.Scan) (image *mvcc.Image
 	}
 	defer e.deriving.Unlock()
 	old = e.latest.Load()
-	if old == nil {
-		image, err = s.buildImage(e, scan)
-	} else {
+	if old != nil {
 		image, err = s.deriveImage(old, scan, view)
+	}
+	if old == nil || small && old.at < s.at && image == nil && err == nil {
+		image, err = s.buildImage(e, scan)
 	}
 	switch {
 	case old != nil && old.at > s.at: // the later image stays
@@ -196,6 +197,7 @@ func (s *snapshot) buildImage(e *cachedImage, scan *mvcc.Scan) (*mvcc.Image, err
 		return nil, err
 	}
 	s.skipEmpty(scan)
+	scan.Expected = 4 * int(docs) // so that one seek reads a small partition, also if it is above the average
 	b := mvcc.NewImageBuilder(nil)
 	fits := true
 	err = s.reader.LocatedDocuments(scan, func(x mvcc.LocatedID, row *mvcc.Row) bool {

@@ -104,6 +104,10 @@ func TestThinCollectionIsCachedAtOnce(t *testing.T) {
 	if !compareCached(t, r.Machine, r.Clock(), in, "", "") {
 		t.Error("the first scan has built no image")
 	}
+	r.write(api.OpPut, rand.New(rand.NewPCG(1, 2)).Perm(600)...)
+	if !compareCached(t, r.Machine, r.Clock(), in, "", "") {
+		t.Error("the first scan after a reload has built no image")
+	}
 	in.Reads = []string{"n"}
 	for n := range 3 {
 		s := r.Read(r.Clock(), Footprint{Ranges: []Range{in}})
