@@ -84,7 +84,7 @@ func (s *snapshot) iterateCached(in int, after string, reverse bool, fn func(pla
 		}
 		left = rest
 		for _, x := range ids {
-			if _, wanted := slices.BinarySearch(partitions, x.Partition); !wanted {
+			if !hasPartition(partitions, x.Partition) {
 				continue
 			}
 			var refusal error

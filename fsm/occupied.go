@@ -82,3 +82,12 @@ func (a *applier) clearRange(start, end []byte) error {
 	a.foldRow(opDeleteRange, start, end)
 	return a.deleteStored(start, end)
 }
+
+// hasPartition searches ascending partitions. The only group of a cluster has all, so it needs no search.
+func hasPartition(partitions []placement.PartitionID, p placement.PartitionID) bool {
+	if uint(p) < uint(len(partitions)) && partitions[p] == p {
+		return true
+	}
+	_, found := slices.BinarySearch(partitions, p)
+	return found
+}

@@ -90,7 +90,7 @@ func (f *Footprint) covers(k *ReadKey) bool {
 }
 
 func (r *Range) liesIn(p placement.PartitionID) bool {
-	_, found := slices.BinarySearch(r.Partitions, p) // a long list is in order
+	found := hasPartition(r.Partitions, p) // a long list is in order
 	return found || r.Partitions == nil || slices.Contains(r.Partitions, p)
 }
 
@@ -254,8 +254,11 @@ func (m *Machine) Get(k ReadKey, at At, noBody bool) (api.Document, error) {
 // is asked when there is a reader: a horizon is raised, or a collection dropped,
 // before a reader can miss what goes with it.
 func (v *visit) permits(k *ReadKey, at hlc.Timestamp) error {
-	if err := v.m.routed(k.Collection, k.Epoch); err != nil {
-		return err
+	if route := (checkedRoute{v.m.view.Load(), k.Collection, k.Epoch}); route != v.route {
+		if err := v.m.routed(k.Collection, k.Epoch); err != nil {
+			return err
+		}
+		v.route = route
 	}
 	if err := v.m.check(k.Partition, k.Epoch); err != nil {
 		return err
@@ -272,6 +275,13 @@ type snapshot struct {
 	intent []bool // of the footprint's documents; nil: none has one
 }
 
+// checkedRoute has the arguments that Machine.routed has accepted under a view.
+type checkedRoute struct {
+	view       *view
+	collection placement.CollectionID
+	epoch      placement.Epoch
+}
+
 // visit is what snapshots have one after the other. The engine is read only if
 // memory does not have what is asked for.
 type visit struct {
@@ -283,6 +293,7 @@ type visit struct {
 	before   *view        // from before there was the reader, or anything was read
 	glance   bool         // of a first look: what is read need not be of one state
 	since    uint64       // what was applied then
+	route    checkedRoute // of the last lookup
 	gaps     gapReader
 	places   []placement.PartitionID // of the first range; nil: not looked up yet
 	columns  *columns                // of the range that was read last; nil: not looked up yet

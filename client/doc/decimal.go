@@ -277,11 +277,10 @@ func uintMagnitude(v uint64, space []byte) magnitude {
 // floatMagnitude needs magnitudeRoom. The digits are all that f has: 767 at most.
 func floatMagnitude(f float64, space []byte) magnitude {
 	f = math.Abs(f)
-	precision := 766
-	if f < 1e9 && 64*f == math.Trunc(64*f) { // at most 9 + 6 digits, which strconv finds without big numbers
-		precision = 14
+	if f < 1e9 && 64*f == math.Trunc(64*f) { // an exact number of millionths
+		return magnitudeOf(strconv.AppendUint(space[:0], uint64(f*1e6), 10), -6)
 	}
-	text := strconv.AppendFloat(space[:0], f, 'e', precision, 64)
+	text := strconv.AppendFloat(space[:0], f, 'e', 766, 64)
 	e := bytes.IndexByte(text, 'e')
 	exp, _ := strconv.Atoi(string(text[e+1:]))
 	text[1] = text[0] // in place of the point

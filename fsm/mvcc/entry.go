@@ -112,7 +112,7 @@ func (e *Entry) decode(rest, value []byte) (err error) {
 	e.Key, rest = rest[:n:n], rest[n:]
 	e.Partition = placement.PartitionID(binary.BigEndian.Uint32(rest))
 	if e.id = rest[4:]; bytes.IndexByte(e.id, escape) >= 0 {
-		_, err = decodeID(e.id)
+		err = checkID(e.id)
 	}
 	return err
 }

@@ -335,18 +335,29 @@ func DecodeDocument(rest []byte) (DocumentKey, error) {
 	return k, err
 }
 
+// checkID reports whether AppendID may have written the bytes.
+func checkID(b []byte) error {
+	for i, c := range b {
+		if c == escape && (i+1 == len(b) || b[i+1] != escapedZero) {
+			return fmt.Errorf("%w: escape in ID: %x", errKey, b)
+		}
+	}
+	return nil
+}
+
 // decodeID undoes AppendID.
 func decodeID(b []byte) (string, error) {
 	if bytes.IndexByte(b, escape) < 0 {
 		return string(b), nil
 	}
-	out := make([]byte, 0, len(b))
+	if err := checkID(b); err != nil {
+		return "", err
+	}
+	out := make([]byte, 0, 64)
 	for i := 0; i < len(b); i++ {
 		out = append(out, b[i])
 		if b[i] == escape {
-			if i++; i == len(b) || b[i] != escapedZero {
-				return "", fmt.Errorf("%w: escape in ID: %x", errKey, b)
-			}
+			i++
 		}
 	}
 	return string(out), nil

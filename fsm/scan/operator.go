@@ -10,7 +10,7 @@ import (
 // row is the document that the operators are processing. Its body is valid during one push.
 type row struct {
 	api.Document
-	matches bool   // an index entry has decided the filter; there is no body
+	matches bool   // an index entry has decided the filter; there may be no body
 	element int    // the array element that the filter matched
 	key     []byte // the sort key, which the next row overwrites
 	hit     Hit    // of a ranked find

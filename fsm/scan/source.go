@@ -59,9 +59,16 @@ func (x *execution) scanByID(ctx context.Context) error {
 	if x.fetchesMany(candidates) && !x.useScanCache() {
 		return nil
 	}
+	// The filter operator also applies the rules, and finds the element of a positional projection.
+	skipsFilter := x.q.Rules == nil && (x.q.Fields == nil || !x.q.Fields.Positional())
+	if x.Decided && !x.q.aggregates() {
+		x.out.Matches = slices.Grow(x.out.Matches, min(len(candidates), x.out.First))
+	}
 	for i := range candidates {
 		d, err := api.Document{ID: candidates[i].ID}, error(nil)
-		if x.row.matches = x.needsNoBody(&candidates[i]); x.row.matches {
+		x.row.matches = skipsFilter && candidates[i].matches
+		if x.needsNoBody(&candidates[i]) {
+			x.row.matches = true
 			x.ran.Told++
 		} else if d, err = x.fetch(&candidates[i]); IsAbsent(err) {
 			continue
@@ -356,6 +363,14 @@ func IsAbsent(err error) bool {
 	return errors.As(err, &e) && (e.Code == api.CodeNotFound || e.Code == api.CodeVersionNotFound)
 }
 
+// expectedCandidates is a quarter more than the statistics say, within the bounds of an optimistic read.
+func (x *execution) expectedCandidates() int {
+	if !x.Known || x.q.After != "" {
+		return fewDocuments
+	}
+	return max(fewDocuments, int(min(1.25*x.Cost.Keys, 2*MaxKeys)))
+}
+
 // candidates returns the first documents after Request.After that the index scans find, in ID order.
 // If they find too many, it replaces the plan with a collection scan.
 func (x *execution) candidates(ctx context.Context) (all []candidate, truncated bool, err error) {
@@ -367,7 +382,7 @@ func (x *execution) candidates(ctx context.Context) (all []candidate, truncated 
 			all, truncated = all[:most], true
 		}
 	}
-	all = make([]candidate, 0, fewDocuments)
+	all = make([]candidate, 0, x.expectedCandidates())
 	for _, id := range x.Named {
 		if id > x.q.After {
 			all = append(all, candidate{ReadKey: fsm.ReadKey{ID: id}, named: true})
@@ -398,7 +413,7 @@ func (x *execution) candidates(ctx context.Context) (all []candidate, truncated 
 			}
 			all = append(all, c)
 			x.named++
-			if len(all) >= 2*most {
+			if len(all) >= 2*most || x.named == uint64(most)+1 && x.needsAllCandidates() {
 				compact()
 			}
 			return !truncated || !x.needsAllCandidates()
