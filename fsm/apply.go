@@ -609,6 +609,7 @@ func (a *applier) commit() error {
 	}
 	if a.moved { // what was read before, or is remembered, may be another group's now
 		a.m.gaps.reset()
+		a.m.skips.reset()
 		a.m.resetResident(a.meta.clock)
 		a.m.newest.Reset()
 		if !mutant.On(mutant.IDsOutliveMove) {

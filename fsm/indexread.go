@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bytes"
 	"errors"
 	"slices"
 	"strings"
@@ -108,54 +107,6 @@ func (s *snapshot) Entries(in int, x *plan.Index, keys index.Range, reverse bool
 	return err
 }
 
-const (
-	// stepsBeforeSeek is how many unwanted entries SkipEntries passes before it seeks.
-	stepsBeforeSeek = 3
-	// directSeeks is how many times it then seeks without a step. The engine does that faster after another seek.
-	directSeeks = 15
-)
-
-func (s *snapshot) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (skip int, more bool)) (err error) {
-	c, places, err := s.cursor(in, placement.IndexID(x.Number), &keys, false)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, c.Close()) }()
-	var unwanted, target []byte
-	skipUnwanted := func() {
-		if bytes.Count(unwanted, []byte{0xff}) < len(unwanted) {
-			target = mvcc.AppendEnd(target[:0], unwanted)
-			c.Skip(target)
-		}
-	}
-	for passed, direct := 0, 0; ; {
-		if more, err := c.Next(); !more {
-			return err
-		}
-		s.pace()
-		if len(unwanted) > 0 && bytes.HasPrefix(c.Entry.Key, unwanted) {
-			passed++
-			if passed == stepsBeforeSeek {
-				direct = directSeeks
-				skipUnwanted()
-			}
-			continue
-		}
-		if !s.sees(in, places, &c.Entry) {
-			continue
-		}
-		skip, more := fn(c.Entry)
-		if !more {
-			return nil
-		}
-		unwanted, passed = append(unwanted[:0], c.Entry.Key[:skip]...), 0
-		if direct > 0 {
-			direct--
-			skipUnwanted()
-		}
-	}
-}
-
 // cursor stands before the group's entries between two keys. places are the partitions of a range.
 func (s *snapshot) cursor(in int, x placement.IndexID, keys *index.Range, reverse bool) (c *mvcc.EntryCursor, places []placement.PartitionID, err error) {
 	if s.visit == nil {
@@ -178,6 +129,5 @@ func (s *snapshot) cursor(in int, x placement.IndexID, keys *index.Range, revers
 // sees says whether an entry is of a document in one of the ranges, which lies in these partitions.
 func (s *snapshot) sees(in int, places []placement.PartitionID, e *mvcc.Entry) bool {
 	prefix := s.of.Ranges[in].Prefix
-	_, ok := slices.BinarySearch(places, e.Partition)
-	return ok && (prefix == "" || strings.HasPrefix(e.ID(), prefix))
+	return hasPartition(places, e.Partition) && (prefix == "" || strings.HasPrefix(e.ID(), prefix))
 }

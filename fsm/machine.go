@@ -102,6 +102,7 @@ type Machine struct {
 	gaps    gapSet
 	ids     idCache
 	images  scanCache
+	skips   skipCache
 
 	// changed wakes who waits for changes: told after the rows are readable.
 	changed changed
@@ -179,6 +180,7 @@ func (m *Machine) load() error {
 	m.takeTail(&mem.tail, &mem.meta)
 	m.written.reset(mem.meta.applied, mem.view.latestVersion(mem.meta.clock)) // before newest: see mvcc.Newest.Fill
 	m.gaps.reset()
+	m.skips.reset()
 	m.ids.reset(mem.meta.clock)
 	m.images.reset()
 	m.resetResident(mem.meta.clock)

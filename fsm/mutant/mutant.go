@@ -157,6 +157,7 @@ const (
 	IDsAddedLate         Name = "ids-added-late"         // a reader caches IDs without those that were inserted while it read
 	IDsOutliveMove       Name = "ids-outlive-move"       // cached IDs lack the documents of a partition that has arrived
 	LeftPartitionSkipped Name = "left-partition-skipped" // a scan takes a partition that has just left for an empty one
+	SkipScanStale        Name = "skip-scan-stale"        // a cached skip scan is used although its range has changed
 	DistinctSkipsNull    Name = "distinct-skips-null"    // after a document without the field, distinct skips those with null
 	WindowIncomplete     Name = "window-incomplete"      // a scan keeps the matches of a window that it has given up
 	ErasureUnlisted      Name = "erasure-unlisted"       // the list of written rows validates a range although an erasure has moved a tombstone

@@ -316,6 +316,7 @@ var table = []row{
 	{mutant.LookTraitsUnread, "a search for plain values passes over the first array that comes since", smallFinds, `while other is written`, 3},
 	{mutant.KeyRemembered, "what is remembered of an index's key stays when documents get or lose it", smallFinds, `in two looks`, 3},
 	{mutant.CountersUnvalidated, "an optimistic count is not validated", smallFinds, `missed an insert`, 1},
+	{mutant.SkipScanStale, "a cached skip scan is used although its range has changed", simTargeted, `the distinct rounds are`, 20},
 	{mutant.DistinctSkipsNull, "after a document without the field, distinct skips those with null", smallFinds, `distinct .* differs`, 1},
 	{mutant.WindowIncomplete, "a scan keeps the matches of a window that it has given up", windows, `documents, want`, 1},
 	{mutant.ErasureUnlisted, "the list of written rows validates a range although an erasure has moved a tombstone", erasedRange, `the rows say`, 1},

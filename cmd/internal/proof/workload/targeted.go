@@ -40,6 +40,7 @@ const (
 var (
 	ticketIndex = client.Index{Name: "ticket", Fields: []string{"ticket"}, Unique: true}
 	rowIndex    = client.Index{Name: "row", Fields: []string{"row", "number"}, Global: true}
+	roundIndex  = client.Index{Name: "round", Fields: []string{"round"}}
 )
 
 func newSeats(o Options) Workload {
@@ -52,7 +53,7 @@ func (w *seats) Setup(ctx context.Context, db *client.DB) error {
 	for i := 0; i < seatRows*seatsPerRow && err == nil; i++ {
 		_, err = c.Put(ctx, fmt.Sprint(i), seat{Row: i / seatsPerRow, Number: i % seatsPerRow, Ticket: i})
 	}
-	for _, x := range []client.Index{ticketIndex, rowIndex} {
+	for _, x := range []client.Index{ticketIndex, rowIndex, roundIndex} {
 		if err == nil {
 			_, err = c.CreateIndex(ctx, x)
 		}
@@ -77,6 +78,8 @@ func (w *seats) Client(s Session) Step {
 			err = w.toggleGuest(ctx, s, row)
 		case n < 70:
 			err = w.readTicket(ctx, c, ticket)
+		case n < 76:
+			err = w.readRounds(ctx, c, ticket)
 		case n < 98:
 			err = w.readRow(ctx, c, row, s.Rng.IntN(2) == 0)
 		default:
@@ -178,6 +181,17 @@ func (w *seats) readTicket(ctx context.Context, c *client.Collection, ticket int
 		w.anomaly("incomplete result", "the ticket %d has the documents %v, want one", ticket, found)
 	case found[0].Round < least:
 		w.anomaly("stale read", "the ticket %d is in round %d, after round %d was acknowledged", ticket, found[0].Round, least)
+	}
+	return err
+}
+
+// readRounds skips through an index, which must have a ticket's acknowledged round or a later one.
+func (w *seats) readRounds(ctx context.Context, c *client.Collection, ticket int) error {
+	least := w.acknowledged(ticket)
+	rounds, err := client.Distinct[int](ctx, c, "round", nil)
+	isCurrent := func(round int) bool { return round >= least }
+	if err == nil && !slices.ContainsFunc(rounds, isCurrent) {
+		w.anomaly("stale read", "the distinct rounds are %v, after round %d was acknowledged", rounds, least)
 	}
 	return err
 }
