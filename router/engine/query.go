@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -27,7 +28,7 @@ type Query struct {
 	Pipeline        doc.Raw // an array of stages, which take the place of Filter, Sort and Fields; or nil
 
 	Tx     *session.Tx    // in which it reads; nil: none
-	Now    time.Time      // $$NOW of a pipeline; zero means the node's clock
+	Now    time.Time      // $$NOW; zero means AtTime, or else the node's clock
 	Run    *running.Query // its entry in the list of running queries; may be nil
 	NoDisk bool           // a find leaves its whole sort to the shards
 	// Reverse has a pipeline read its collection in the reverse of the natural order.
@@ -103,7 +104,10 @@ func (c *Cursor) restart(ctx context.Context) error {
 func (c *Cursor) start(ctx context.Context, q *Query) error {
 	s := c.session
 	*c = Cursor{session: s, owner: c.owner, query: *q, history: historyLease{hold: s.holdInBackground}, scope: s.e.Auth.ScopeOf(s.caller)}
-	c.snapshot = pipeline.Snapshot{Reader: &sessionReader{backend{s: s}}, At: q.AtTime, Once: true, Run: q.Run}
+	if q.Now.IsZero() {
+		c.query.Now = cmp.Or(hlc.Timestamp(q.AtTime), s.e.Opts.Clock.Now()).Time()
+	}
+	c.snapshot = pipeline.Snapshot{Reader: &sessionReader{backend{s: s}}, At: q.AtTime, Now: c.query.Now, Once: true, Run: q.Run}
 	if c.snapshot.InTransaction = q.Tx != nil; q.Tx != nil {
 		c.snapshot.Reader = txReader{q.Tx}
 	}
@@ -193,9 +197,6 @@ func (c *Cursor) openPipeline(ctx context.Context) error {
 // names a collection tells the cursor so.
 func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name string) (string, error)) *pipeline.Env {
 	q, e := &c.query, c.session.e
-	if q.Now.IsZero() {
-		q.Now = e.Opts.Clock.Now().Time()
-	}
 	c.snapshot.OnRead = c.history.from
 	env := &pipeline.Env{Query: query.Options{Now: q.Now, Foreign: foreign, Functions: c.session.Functions()}, Writer: q.Writer, Budget: e.Memory.Operators, Dir: e.scratchDir, EncryptFiles: e.pipelineJobs.EncryptFiles}
 	env.PushUnwind = e.Opts.Placement.View().Level >= placement.Level4

@@ -88,7 +88,7 @@ func decodeCursor(b []byte) (cursor, *api.Error) {
 		return cursor{}, api.Refuse(api.CodeBadCursor, "the cursor %s (start the scan again without one)", why)
 	}
 	switch {
-	case len(b) > 0 && b[0] == findCursorMark:
+	case isFindCursor(b):
 		return bad("is of a find")
 	case len(b) > maxCursorSize || len(b) < cursorHead+4+cursorSum:
 		return bad("has an impossible length")
@@ -145,21 +145,33 @@ func decodeCursor(b []byte) (cursor, *api.Error) {
 //
 //	f1 | hash of the query u64 | key length u32, sort key of the last document | a scan's cursor |
 //	first 4 bytes of xxhash64 of the above
+//
+// From cluster level 5 on, one that begins with f2 has $$NOW before the checksum, as Unix milliseconds u64.
 type findCursor struct {
-	query uint64
-	key   []byte
-	scan  []byte // with the last document's ID
+	query     uint64
+	key       []byte
+	scan      []byte // with the last document's ID
+	nowMillis int64  // 0: it has none
 }
 
 const (
-	findCursorMark = 0xf1
-	findCursorHead = 1 + 8 + 4
+	findCursorMark  = 0xf1
+	timedCursorMark = 0xf2
+	findCursorHead  = 1 + 8 + 4
 )
+
+func isFindCursor(b []byte) bool {
+	return len(b) > 0 && (b[0] == findCursorMark || b[0] == timedCursorMark)
+}
 
 func (c findCursor) encode() []byte {
 	b := binary.BigEndian.AppendUint64([]byte{findCursorMark}, c.query)
 	b = append(binary.BigEndian.AppendUint32(b, uint32(len(c.key))), c.key...)
 	b = append(b, c.scan...)
+	if c.nowMillis != 0 {
+		b[0] = timedCursorMark
+		b = binary.BigEndian.AppendUint64(b, uint64(c.nowMillis))
+	}
 	return binary.BigEndian.AppendUint32(b, uint32(xxhash.Sum64(b)>>32))
 }
 
@@ -167,7 +179,7 @@ func decodeFindCursor(b []byte) (c findCursor, e *api.Error) {
 	bad := func(why string) (findCursor, *api.Error) {
 		return findCursor{}, api.Refuse(api.CodeBadCursor, "the cursor %s (start the query again without one)", why)
 	}
-	if len(b) < findCursorHead+cursorSum || b[0] != findCursorMark {
+	if len(b) < findCursorHead+cursorSum || !isFindCursor(b) {
 		return bad("is not of a find")
 	}
 	content, sum := b[:len(b)-cursorSum], binary.BigEndian.Uint32(b[len(b)-cursorSum:])
@@ -177,6 +189,16 @@ func decodeFindCursor(b []byte) (c findCursor, e *api.Error) {
 	}
 	c.query, c.key = binary.BigEndian.Uint64(b[1:]), bytes.Clone(content[findCursorHead:findCursorHead+n])
 	c.scan = content[findCursorHead+n:]
+	if b[0] == findCursorMark {
+		return c, nil
+	}
+	if end := len(c.scan) - 8; end >= 0 {
+		c.nowMillis = int64(binary.BigEndian.Uint64(c.scan[end:]))
+		c.scan = c.scan[:end]
+	}
+	if c.nowMillis <= 0 {
+		return bad("is damaged")
+	}
 	return c, nil
 }
 

@@ -35,6 +35,8 @@ type findExecution struct {
 	natural  bool          // it is in insertion order; see order.go
 	tailFrom hlc.Timestamp // the position of a tail's cursor
 
+	nowMillis int64 // $$NOW; 0: it is the timestamp. See now.go.
+
 	rankIndex *placement.Index // of a ranked find; nil: it has no results
 
 	optimistic *optimisticRead // nil: the find reads a snapshot
@@ -77,8 +79,8 @@ func (r *Executor) findAtSnapshot(
 		if e == nil && !req.Narrow { // see checkReadTime
 			e = r.awaitTime(ctx, hlc.Timestamp(req.AtTime), router.Subject{Collection: req.Collection})
 		}
-		if e == nil { // all pages of a query have one $$NOW
-			e = f.parse(f.from.time.Time())
+		if e == nil {
+			e = f.parse(f.fixNow(ctx))
 		}
 		prepared := e == nil
 		if prepared {
@@ -157,6 +159,7 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 			return api.Refuse(api.CodeBadCursor, "%s: the cursor is of another query (repeat the filter, sort and projection of the first page)", router.Subject{Collection: q.Collection})
 		}
 		f.req.Cursor, f.past.Key = c.scan, c.key
+		f.nowMillis = c.nowMillis
 	}
 	f.setCollation(router.Collation(nil, q.Collation))
 	e := f.parseAndLocate(ctx, usePrefix)
@@ -199,7 +202,8 @@ func (f *findExecution) setCollation(c doc.Raw) (changed bool) {
 }
 
 func (f *findExecution) parseAndLocate(ctx context.Context, usePrefix bool) *api.Error {
-	if e := f.parse(f.r.Opts.Clock.Now().Time()); e != nil {
+	now, _ := f.present(ctx)
+	if e := f.parse(now); e != nil {
 		return e
 	}
 	if p := f.query.Filter.IDPrefix(); usePrefix && f.query.Rank == nil && strings.HasPrefix(p, f.want.Prefix) && len(p) <= api.MaxIDBytes {
@@ -290,7 +294,7 @@ func (f *findExecution) finish(ctx context.Context, page *api.FindPage) error {
 		if e != nil {
 			return e
 		}
-		page.Cursor = findCursor{query: f.hash, key: f.past.Key, scan: next}.encode()
+		page.Cursor = findCursor{query: f.hash, key: f.past.Key, scan: next, nowMillis: f.nowMillis}.encode()
 	case !atLimit:
 		return errTooLarge
 	}

@@ -26,7 +26,8 @@ type Reader interface {
 // Snapshot sends the reads of one query. All have one timestamp, which the first one fixes.
 type Snapshot struct {
 	Reader Reader
-	At     uint64 // the timestamp; 0: none is fixed yet
+	At     uint64    // the timestamp; 0: none is fixed yet
+	Now    time.Time // $$NOW of all reads; zero: each has its own
 	// Once says that the results come from a single read. If that read is small, it is validated instead
 	// of taking a timestamp, which would cost Raft entries.
 	Once bool
@@ -47,6 +48,7 @@ type Snapshot struct {
 // empty. If uses is not nil, the plans are appended to it.
 func (s *Snapshot) Read(ctx context.Context, req api.FindRequest, uses *[]api.IndexUse) (*api.FindPage, error) {
 	req.Explain = uses != nil
+	ctx = exec.WithNow(ctx, &req, s.Now)
 	if s.reads != nil {
 		page, err := s.readOptimistic(ctx, &req)
 		if err == nil {
