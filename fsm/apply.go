@@ -619,6 +619,7 @@ func (a *applier) commit() error {
 			a.m.images.reset()
 		}
 	}
+	a.trimHighest()
 	if a.erased {
 		a.m.forgetDerived(a.meta.clock)
 		a.erased = false

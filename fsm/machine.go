@@ -117,7 +117,9 @@ type Machine struct {
 	entriesLate map[placement.IndexID]hlc.Timestamp // guarded by mu
 
 	// stats are for planning queries, and of this replica alone.
-	stats statistics
+	stats   statistics
+	highest highestKeys // guarded by applyMu
+
 	// totals are for scoring searches, and of this replica alone.
 	totals totals
 
@@ -177,6 +179,7 @@ func (m *Machine) load() error {
 	m.digests.put(mem.meta.applied, mem.meta.digest)
 	m.requests.reset(mem.meta.youngest)
 	m.heads.reset()
+	m.highest = highestKeys{}
 	m.takeTail(&mem.tail, &mem.meta)
 	m.written.reset(mem.meta.applied, mem.view.latestVersion(mem.meta.clock)) // before newest: see mvcc.Newest.Fill
 	m.gaps.reset()

@@ -366,6 +366,7 @@ func (a *applier) install(k countKey, id string, next *mvcc.Row, was prior) erro
 		p.older = append(was.pending.older, was.pending.newest)
 	}
 	a.m.heads.put(a.key, headOf(next))
+	a.raiseHighest()
 	a.docs[a.keep(a.key)] = p
 	a.written.add(a.key, next.Updated)
 	a.key = mvcc.AppendTime(a.key, next.Updated)
@@ -388,6 +389,9 @@ func stringBytes(s string) []byte { return unsafe.Slice(unsafe.StringData(s), le
 func (a *applier) current(op api.WriteOp, p pending, inBatch bool) (row mvcc.Row, found bool, size int, err error) {
 	if inBatch {
 		return p.newest, true, len(p.newest.Body), nil
+	}
+	if a.isAboveHighest() {
+		return row, false, 0, nil
 	}
 	if op != api.OpUpdate && op != api.OpUpsert {
 		if h, ok := a.m.heads.get(a.key); ok {

@@ -273,18 +273,12 @@ func AppendForeign(dst []byte, id string, body Raw) Raw {
 
 // AppendIDValue appends the value of a valid ID. It allocates nothing for a string, an object ID or a number.
 func AppendIDValue(dst []byte, id string) []byte {
-	switch {
-	case !IsTypedID(id):
+	if !IsTypedID(id) {
 		return AppendString(dst, id)
-	case len(id) == 2+len(ObjectID{}) && id[1] == asWritten.classes[KindObjectID]:
-		var oid ObjectID
-		copy(oid[:], id[2:])
-		return AppendObjectID(dst, oid)
-	case len(id) > 2 && id[1] == asWritten.classes[KindInt]:
-		var space [32]byte
-		if v, rest, ok := decodeValidNumber(space[:0], []byte(id[2:])); ok && len(rest) == 0 {
-			return append(dst, v...)
-		}
+	}
+	var space [32]byte
+	if v := commonIDValue(space[:0], id); v != nil {
+		return append(dst, v...)
 	}
 	return append(dst, Meta{ID: id}.idValue(nil)...)
 }

@@ -77,11 +77,31 @@ func notID(kind Kind) error {
 	return errorf(ErrBadID, "", "_id must be a string, a number, an object ID, bytes, a timestamp, a bool or a map, not %s", kind.Phrase())
 }
 
+// commonIDValue appends the value of a typed ID that is an object ID or a number, and returns nil for others. It
+// does not check that the ID has its canonical form.
+func commonIDValue(dst []byte, id string) Raw {
+	switch {
+	case len(id) == 2+len(ObjectID{}) && id[1] == asWritten.classes[KindObjectID]:
+		var oid ObjectID
+		copy(oid[:], id[2:])
+		return AppendObjectID(dst, oid)
+	case len(id) > 2 && id[1] == asWritten.classes[KindInt]:
+		if v, rest, ok := decodeValidNumber(dst, []byte(id[2:])); ok && len(rest) == 0 {
+			return v
+		}
+	}
+	return nil
+}
+
 // IDValue is the value that an ID stands for. A number is an int where one is
 // equal; how the document's writer wrote it is in the body then (see SplitMeta).
 func IDValue(id string) (Raw, error) {
 	if !IsTypedID(id) {
 		return AppendString(nil, id), nil
+	}
+	var space [32]byte
+	if v := commonIDValue(nil, id); (v.Kind() == KindInt || v.Kind() == KindObjectID) && string(AppendOrderedKey(space[:0], v)) == id[1:] {
+		return v, nil
 	}
 	v, rest, err := DecodeOrderedKey([]byte(id[1:]))
 	if err == nil && len(rest) == 0 {

@@ -155,6 +155,7 @@ const (
 	CountersUnvalidated  Name = "counters-unvalidated"   // an optimistic count is not validated
 	IDsStale             Name = "ids-stale"              // Apply does not add new documents to the cached IDs
 	IDsAddedLate         Name = "ids-added-late"         // a reader caches IDs without those that were inserted while it read
+	HighestOutlivesMove  Name = "highest-outlives-move"  // an insert overlooks the documents of a partition that has arrived
 	IDsOutliveMove       Name = "ids-outlive-move"       // cached IDs lack the documents of a partition that has arrived
 	LeftPartitionSkipped Name = "left-partition-skipped" // a scan takes a partition that has just left for an empty one
 	SkipScanStale        Name = "skip-scan-stale"        // a cached skip scan is used although its range has changed

@@ -206,6 +206,7 @@ var (
 	manyGroups      = catcher{ring: "unit", pkg: "router/engine", run: "^TestManyGroups$", seconds: 60}
 	lateLimit       = catcher{ring: "unit", pkg: "router/engine", run: "^TestLateLimit$", seconds: 60}
 	firstOfEach     = catcher{ring: "unit", pkg: "router/engine", run: "^TestFirstOfEach$", seconds: 30}
+	highestIDs      = catcher{ring: "unit", pkg: "fsm", run: "^TestInsertAboveHighestID$", seconds: 10}
 	smallFinds      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestSmallFind", seconds: 10}
 	columnChanges   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFollowChanges$", seconds: 10}
 	scanCache       = catcher{ring: "unit", pkg: "fsm", run: "^TestScanCache", seconds: 10}
@@ -327,6 +328,7 @@ var table = []row{
 	{mutant.PlanOtherOrder, "an index with another collation serves comparisons of strings", otherCollation, `matches and is not found`, 1},
 	{mutant.IDsStale, "Apply does not add new documents to the cached IDs", cachedIDs, `got .*, want`, 1},
 	{mutant.IDsAddedLate, "a reader caches IDs without those that were inserted while it read", cachedIDs, `got .*, want`, 1},
+	{mutant.HighestOutlivesMove, "an insert overlooks the documents of a partition that has arrived", highestIDs, `a second insert`, 1},
 	{mutant.IDsOutliveMove, "cached IDs lack the documents of a partition that has arrived", cachedIDs, `got .*, want`, 1},
 	{mutant.LeftPartitionSkipped, "a scan takes a partition that has just left for an empty one", cachedIDs, `takes .* for empty`, 1},
 	{mutant.VoteOfLaterTerm, "a follower's vote counts although it knows a later term", followerVotes, `a deposed leader`, 1},
