@@ -5,7 +5,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from itertools import count
 
@@ -15,6 +15,7 @@ from . import native, posts, report, steps, ycsb
 from .clusters import Cluster, Idb, MongoDB, Release
 from .settings import ComparisonError, Settings, from_environment
 from .trial import Kind, Step, Trial
+from .turns import Turns
 
 IDLE_CORES = 0.15
 WORKLOADS = {"orders": steps.WORKLOAD, "posts": posts.WORKLOAD, "ycsb": ycsb.WORKLOAD, "native": native.WORKLOAD}
@@ -74,11 +75,11 @@ def measure(settings: Settings, clusters: list[Cluster], result: report.Result, 
     step = result.step
     for number in rounds:
         answers = []
-        for cluster in clusters if number % 2 else clusters[::-1]:
-            await_idle(clusters, seconds=10 if number == rounds[0] else 1)
-            trial = Trial(settings, cluster, step, number)
+        ordered = clusters if number % 2 else clusters[::-1]
+        for trial, answer in run_round(settings, ordered, step, number, idle_wait=10 if number == rounds[0] else 1):
+            cluster = trial.cluster
             try:
-                answers.append(step.run(trial))
+                answers.append(answer.result())
             except PyMongoError as error:
                 if step.kind is Kind.LOAD:
                     raise
@@ -94,6 +95,22 @@ def measure(settings: Settings, clusters: list[Cluster], result: report.Result, 
         if answers[0] != answers[-1]:
             result.failure = "answers differ"
             log(f"{step.name}: the answers differ: {difference(answers[0], answers[-1])}")
+
+
+def run_round(
+    settings: Settings, clusters: list[Cluster], step: Step, number: int, idle_wait: int
+) -> list[tuple[Trial, Future[object]]]:
+    """Runs a step on each system, and only on one at a time."""
+    turns = Turns(cluster.name for cluster in clusters)
+    trials = [Trial(settings, cluster, step, number, turns.pass_on) for cluster in clusters]
+
+    def run(trial: Trial) -> object:
+        with turns.take(trial.cluster.name):
+            await_idle(clusters, idle_wait)
+            return step.run(trial)
+
+    with ThreadPoolExecutor(len(trials)) as pool:
+        return [(trial, pool.submit(run, trial)) for trial in trials]
 
 
 def await_idle(clusters: list[Cluster], seconds: int) -> None:
@@ -121,7 +138,7 @@ def profile(settings: Settings, idb: Idb, step: Step) -> None:
         profiles = [pool.submit(idb.save_cpu_profile, node, path) for node, path in paths.items()]
         numbers = count(settings.rounds + 1)
         while not all(p.done() for p in profiles):
-            step.run(Trial(settings, idb, step, next(numbers)))
+            step.run(Trial(settings, idb, step, next(numbers), pass_on=lambda: None))
         for p in profiles:
             p.result()
     log(f"go tool pprof -top {idb.directory}/{step.name}-n*.pprof")

@@ -20,6 +20,8 @@ from .settings import Settings
 
 T = TypeVar("T")
 
+TURNS = 10  # of each system, in a round of single requests
+
 _orders = cache(Data)
 
 
@@ -32,7 +34,10 @@ def _client_cpu_seconds() -> float:
 class Trial:
     """One round of one step on one system. Both systems get the same random numbers."""
 
-    def __init__(self, settings: Settings, cluster: Cluster, step: "Step", number: int) -> None:
+    def __init__(
+        self, settings: Settings, cluster: Cluster, step: "Step", number: int, pass_on: Callable[[], None]
+    ) -> None:
+        self._pass_on = pass_on
         self.settings = settings
         self.cluster = cluster
         self.number = number
@@ -52,14 +57,19 @@ class Trial:
         client = _client_cpu_seconds()
         cpu, start = self.cluster.cpu_seconds(), time.perf_counter()
         yield
-        self.seconds = (time.perf_counter() - start) / operations
-        self.cpu_seconds = (self.cluster.cpu_seconds() - cpu) / operations
-        self.client_seconds = (_client_cpu_seconds() - client) / operations
+        self.seconds += (time.perf_counter() - start) / operations
+        self.cpu_seconds += (self.cluster.cpu_seconds() - cpu) / operations
+        self.client_seconds += (_client_cpu_seconds() - client) / operations
 
     def each(self, arguments: Sequence[T], request: Callable[[T], object]) -> list[object]:
-        """Times one request per argument, sent one after the other."""
-        with self.timed(len(arguments)):
-            return [request(argument) for argument in arguments]
+        """Times one request per argument, sent one after the other. The systems take turns."""
+        answers = []
+        size = max(1, len(arguments) // TURNS)
+        for first in range(0, len(arguments), size):
+            with self.timed(len(arguments)):
+                answers += [request(argument) for argument in arguments[first : first + size]]
+            self._pass_on()
+        return answers
 
     def stored(self, collection: str, ids: Sequence[object]) -> list[Document]:
         return list(self.db[collection].find({"_id": {"$in": ids}}).sort("_id"))
