@@ -245,8 +245,8 @@ func parseCurrentDate(b *updateParser, c *change) error {
 		c.value = doc.AppendMillis(nil, ms)
 		return nil
 	}
-	// The counter grows within a second as the time does.
+	// The counter has the scale of $$CLUSTER_TIME and of operation times, so that they can be compared.
 	second := ms / 1000
-	c.value = doc.AppendMongoTime(nil, doc.MongoTime{Seconds: uint32(second), Counter: uint32(ms-second*1000) + 1})
+	c.value = doc.AppendMongoTime(nil, doc.MongoTime{Seconds: uint32(second), Counter: uint32(ms-second*1000) << 16})
 	return nil
 }

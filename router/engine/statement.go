@@ -286,6 +286,12 @@ func (b *batch) applyByID(ctx context.Context, tx *session.Tx, st *Statement, p 
 	if err = unlessMissing(err); err != nil || old == nil && !st.Upsert {
 		return StatementResult{byGet: !outside}, err
 	}
+	if _, isDated := doc.Field(st.Update, "$currentDate"); isDated {
+		// Parsing takes the time, which must not precede that of the version just read.
+		if p, err = st.parse(); err != nil {
+			return r, err
+		}
+	}
 	r, item, err := st.evaluate(ctx, p, old)
 	if err == nil && outside && r.Written() == 0 && st.inherits && st.Collation != nil {
 		// No commit will confirm that the collection still has this collation, and a forwarded get has not.

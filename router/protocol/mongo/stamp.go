@@ -6,18 +6,19 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/engine/pipeline"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// lastStamp is the last of MongoDB's timestamps that was given, as seconds and a counter.
+// lastStamp is the last of MongoDB's timestamps that was given, as an hlc.Timestamp.
 var lastStamp atomic.Uint64
 
 // nextStamp is the time now, as no other call of this process has it.
 func nextStamp() doc.MongoTime {
 	for {
 		last := lastStamp.Load()
-		next := max(uint64(time.Now().Unix())<<32, last) + 1
+		next := max(uint64(hlc.FromMillis(time.Now().UnixMilli())), last) + 1
 		if lastStamp.CompareAndSwap(last, next) {
-			return doc.MongoTime{Seconds: uint32(next >> 32), Counter: uint32(next)}
+			return clusterTime(hlc.Timestamp(next))
 		}
 	}
 }
