@@ -107,6 +107,7 @@ var kindNames = [256]string{
 	KindGlance:           "glance",
 	KindUnchanged:        "unchanged",
 	KindVotedGet:         "voted_get",
+	KindValidatedRead:    "validated_read",
 	KindGroupMove:        "group_move",
 	KindLoad:             "load",
 	KindRaftHeartbeats:   "raft_heartbeats",

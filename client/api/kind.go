@@ -93,6 +93,8 @@ const (
 	KindGlance    Kind = 105 // between nodes: what groups find of a query, as far as their leaders have applied
 	KindUnchanged Kind = 106 // between nodes: whether what was found has changed since
 	KindVotedGet  Kind = 107 // between nodes: KindGet with the sender's vote for a leadership confirmation
+
+	KindValidatedRead Kind = 108 // between nodes: KindGlance and KindUnchanged in one request
 )
 
 // KindGroupMove brings steps of a partition's move to a group's leader on another node.

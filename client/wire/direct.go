@@ -11,9 +11,10 @@ import (
 const directBytes = 1 << 10
 
 // isUrgent reports whether a frame gains nothing by waiting for others. Every strict read waits for a leadership
-// confirmation, and a connection carries one at a time. Raft's messages do gain: they share writes and fsyncs.
+// confirmation, and a connection carries one at a time. Reads in one round belong to large clusters, whose many
+// connections carry few requests each. Raft's messages do gain: they share writes and fsyncs.
 func (f *outgoing) isUrgent() bool {
-	return f.Kind == api.KindConfirm && f.Flags&FlagError == 0
+	return (f.Kind == api.KindConfirm || f.Kind == api.KindValidatedRead) && f.Flags&FlagError == 0
 }
 
 // writeDirectly writes in the sender's goroutine, which saves waking a thread. The caller has set busy. The writer

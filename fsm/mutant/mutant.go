@@ -367,6 +367,11 @@ const (
 	TargetBeforeBuild      Name = "target-before-build"      // entries by value are read at a timestamp before their build
 	TargetUnvalidated      Name = "target-unvalidated"       // a commit does not depend on the entries by value that it has read
 	GlobalEndsEarly        Name = "global-ends-early"        // writes do not keep a dropped global index, which others may still read
+	SpreadDeletesOnce      Name = "spread-deletes-once"      // during a spread, writes delete an entry only in its new bucket
+	SpreadUndrained        Name = "spread-undrained"         // a spread does not wait for the writes of its previous phase
+	BulkRepeated           Name = "bulk-repeated"            // a bulk transaction repeats writes that have a result
+	PositionIgnored        Name = "position-ignored"         // a read in one round is validated only from its own log index
+	PositionLearnedLate    Name = "position-learned-late"    // it is validated from a log index that is younger than the find
 )
 
 // What the planner makes of indexes.

@@ -36,6 +36,8 @@ type Executor struct {
 	parts    atomic.Pointer[mapParts]        // nil: no read has needed them
 	entries  atomic.Pointer[completeEntries] // nil: no find has needed them
 	sizes    countCache
+
+	positions knownPositions
 }
 
 // Plugins has the functions of the installed plugins.
@@ -55,6 +57,7 @@ func (r *Executor) Functions(caller *auth.Principal) query.Functions {
 // NewExecutor returns the executor of a node, and registers its peer requests.
 func NewExecutor(r *router.Router, commits *commit.Committer) *Executor {
 	x := &Executor{Router: r, commits: commits}
+	x.positions.of = map[placement.GroupID][2]logPosition{}
 	x.queries.slow = r.Opts.SlowQuery
 	x.chunks = router.NewLeaderCall(r, api.KindGroupScan, serveChunk)
 	x.counts = router.NewLeaderCall(r, api.KindGroupCount, serveCount)
@@ -66,6 +69,7 @@ func NewExecutor(r *router.Router, commits *commit.Committer) *Executor {
 	r.Handle(api.KindQueryHistory, x.serveHistory)
 	r.Handle(api.KindReplay, x.serveReplay)
 	r.Handle(api.KindUnchanged, x.serveUnchanged)
+	r.Handle(api.KindValidatedRead, x.serveValidatedRead)
 	r.Handle(api.KindVotedGet, x.serveVotedGet)
 	return x
 }

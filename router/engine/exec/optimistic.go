@@ -37,6 +37,9 @@ type optimisticRead struct {
 	reads     []groupRead // the read set
 	set       *ReadSet    // validates the reads later; nil: the find does
 	stale     []groupRead // of mutant.LookFailedOnly
+
+	inOneRound bool      // see oneround.go
+	began      time.Time // before its first read in one round
 }
 
 // groupRead is what one request has read in a shard group.
@@ -46,6 +49,8 @@ type groupRead struct {
 	result *scan.Result
 	local  bool // it has read this node's replica
 	valid  bool // the leader has confirmed that nothing changed
+
+	settled bool // it has done so for the time since before optimisticRead.began
 }
 
 // findOptimistic executes a small find. A validated one reads this node's replicas first, and
@@ -93,6 +98,7 @@ func (f *findExecution) readValidated(ctx context.Context, o *optimisticRead) (*
 	f.optimistic, f.progress = o, progress{past: scan.Position{ID: f.want.After}}
 	ids, groups := f.ids, f.groups
 	defer func() { f.ids, f.groups = ids, groups }()
+	o.inOneRound = o.set == nil && f.suitsOneRound()
 	validate := f.beginValidation()
 	page, err := f.execute(ctx)
 	if err != nil {
@@ -154,6 +160,9 @@ func (f *findExecution) readForCommit(ctx context.Context) (*api.FindPage, error
 // readOptimistic runs one request in each group, and adds what it reads to the read set.
 func (f *findExecution) readOptimistic(ctx context.Context, q *scan.Request, open []*shardCursor) error {
 	o := f.optimistic
+	if o.inOneRound {
+		return f.readInOneRound(ctx, q, open)
+	}
 	local, replicas := make([]*shardCursor, 0, len(open)), make([]router.Group, 0, len(open))
 	remote := map[placement.NodeID][]*shardCursor{}
 	for _, c := range open {
@@ -326,6 +335,9 @@ func (f *findExecution) beginValidation() func(context.Context) bool {
 // validate asks the leaders whether anything in the read set has changed. All reads must have finished.
 func (f *findExecution) validate(ctx context.Context) bool {
 	reads := f.optimistic.reads
+	if !slices.ContainsFunc(reads, func(r groupRead) bool { return !r.settled }) {
+		return true
+	}
 	waits := make([]func(context.Context) (bool, error), len(reads))
 	remote := map[placement.NodeID][]*groupRead{}
 	var batch shardgroup.ConfirmationBatch

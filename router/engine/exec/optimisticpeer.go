@@ -42,13 +42,19 @@ func (f *findExecution) readRemote(ctx context.Context, template *scan.Request, 
 	err := errors.Join(errs...)
 	for n := 0; n < len(nodes) && err == nil; n++ {
 		d := router.ReadPeer(responses[n])
-		for _, c := range byNode[nodes[n]] {
-			res := &scan.Result{}
-			err = errors.Join(err, res.DecodePeer(d.Bytes(len(d.B))))
-			seen := fsm.ReadSeen(&d.Reader)
-			f.optimistic.add(c, res, &seen)
-		}
+		err = f.optimistic.addEncoded(&d.Reader, byNode[nodes[n]])
 		err = errors.Join(err, d.End())
+	}
+	return err
+}
+
+// addEncoded adds a peerRead for each cursor to the read set.
+func (o *optimisticRead) addEncoded(d *field.Reader, cursors []*shardCursor) (err error) {
+	for _, c := range cursors {
+		res := &scan.Result{}
+		err = errors.Join(err, res.DecodePeer(d.Bytes(len(d.B))))
+		seen := fsm.ReadSeen(d)
+		o.add(c, res, &seen)
 	}
 	return err
 }
@@ -58,28 +64,49 @@ func (r *Executor) serveOptimistic(ctx context.Context, body []byte) ([]byte, er
 	d := router.ReadPeer(body)
 	out := []byte{router.PeerVersion}
 	for range d.Count(2, maxPeerGroups) {
-		var q scan.Request
-		if err := q.DecodePeer(d.Bytes(len(d.B))); err != nil {
-			return nil, router.Malformed(err, "query")
-		}
-		g, e := r.LocalLeader(q.Group)
-		if e != nil {
-			return nil, e
-		}
-		res, seen, err := readTracked(query.WithResolver(ctx, r.Plugins), g, &q)
-		if errors.Is(err, fsm.ErrGlance) {
-			return nil, api.Refuse(api.CodeQueryTooLarge, "%v", err)
-		}
+		read, err := r.readForPeer(ctx, d.Bytes(len(d.B)))
 		if err != nil {
-			return nil, r.ToReadError(err, router.Subject{})
+			return nil, err
 		}
-		r.countFind(ctx, &q, res)
-		out = seen.Append(field.AppendBytes(out, res.AppendPeer(nil)))
+		out = read.append(out)
 	}
 	if bad := router.Malformed(d.End(), "query"); bad != nil {
 		return nil, bad
 	}
 	return out, nil
+}
+
+// peerRead is what a leader has read for a gateway.
+type peerRead struct {
+	group  placement.GroupID
+	leader router.Group
+	result *scan.Result
+	seen   *fsm.Seen
+}
+
+func (p *peerRead) append(dst []byte) []byte {
+	return p.seen.Append(field.AppendBytes(dst, p.result.AppendPeer(nil)))
+}
+
+// readForPeer runs an encoded scan.Request.
+func (r *Executor) readForPeer(ctx context.Context, request []byte) (peerRead, error) {
+	var q scan.Request
+	if err := q.DecodePeer(request); err != nil {
+		return peerRead{}, router.Malformed(err, "query")
+	}
+	g, e := r.LocalLeader(q.Group)
+	if e != nil {
+		return peerRead{}, e
+	}
+	res, seen, err := readTracked(query.WithResolver(ctx, r.Plugins), g, &q)
+	if errors.Is(err, fsm.ErrGlance) {
+		return peerRead{}, api.Refuse(api.CodeQueryTooLarge, "%v", err)
+	}
+	if err != nil {
+		return peerRead{}, r.ToReadError(err, router.Subject{})
+	}
+	r.countFind(ctx, &q, res)
+	return peerRead{q.Group, g, res, seen}, nil
 }
 
 // validateRemote validates at the leaders on other nodes.
@@ -129,12 +156,21 @@ func (r *Executor) serveUnchanged(ctx context.Context, body []byte) ([]byte, err
 	if bad := router.Malformed(d.End(), "validation request"); bad != nil {
 		return nil, bad
 	}
-	waits := make([]func(context.Context) (bool, error), n)
+	unchanged, err := r.validateForPeer(ctx, groups, seen, &batch)
+	if err != nil {
+		return nil, err
+	}
+	return append([]byte{router.PeerVersion}, unchanged...), nil
+}
+
+// validateForPeer returns a byte for each read, which is 1 if its rows are unchanged.
+func (r *Executor) validateForPeer(ctx context.Context, groups []router.Group, seen []fsm.Seen, batch *shardgroup.ConfirmationBatch) ([]byte, error) {
+	waits := make([]func(context.Context) (bool, error), len(groups))
 	for i, g := range groups {
-		waits[i] = g.BeginUnchanged(&seen[i], &batch)
+		waits[i] = g.BeginUnchanged(&seen[i], batch)
 	}
 	batch.Send()
-	out := append(make([]byte, 0, 1+n), router.PeerVersion)
+	out := make([]byte, 0, len(groups))
 	for _, wait := range waits {
 		unchanged, err := wait(ctx)
 		if err != nil {
