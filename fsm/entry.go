@@ -120,6 +120,8 @@ const (
 	// From cluster level 4 on:
 	kindErase      commandKind = 46
 	kindDropUnheld commandKind = 47
+	// From cluster level 5 on:
+	kindDecideBulk commandKind = 48
 
 	// 31 is reserved for partition moves, 36 to 39 for schemas.
 )
@@ -518,7 +520,7 @@ func (d *entryDecoder) command() {
 	case kindTrimAudit:
 		c.TrimAudit = &TrimAudit{To: d.Uvarint()}
 	case kindPrepare, kindDecide, kindResolve, kindSettle, kindCommit, kindForget, kindCommitWrite, kindDecideWrite,
-		kindStage, kindConfirm, kindReject, kindPoll:
+		kindDecideBulk, kindStage, kindConfirm, kindReject, kindPoll:
 		c.Txn = d.txn(kind)
 	default:
 		d.Stop(fmt.Errorf("command of kind %d: %w", kind, ErrNewer))

@@ -22,6 +22,19 @@ func (v *view) staleEntries(r *txn.Range, epoch placement.Epoch) *txn.Conflict {
 	return &txn.Conflict{Code: api.CodeTxnConflict, Collection: r.Collection, Range: true, Detail: "was searched by an index that has changed since"}
 }
 
+// outdatedEntry reports whether the write of a global index's entry was routed before the last fenced change, which
+// may have given its value other buckets.
+func (a *applier) outdatedEntry(c placement.CollectionID, epoch placement.Epoch) bool {
+	id, ofIndex := unique.OfIndex(c)
+	if !ofIndex || a.level() < placement.Level5 {
+		return false
+	}
+	owner, x := a.view.indexed(id)
+	return x != nil && isGlobal(x) && a.view.outdated(owner, epoch)
+}
+
+func isGlobal(x *groupIndex) bool { return x.Spec().Global }
+
 // locksRemovedEntries reports whether a prepared transaction reads or writes entries that the group has removed.
 func (m *Machine) locksRemovedEntries() bool {
 	if m.locks.count.Load() == 0 {

@@ -274,6 +274,9 @@ func (a *applier) setIndexes(c *SetIndexes) error {
 		list = append(list, added)
 	}
 	a.rebound = a.rebound || c.Bound != a.view.bound(c.Collection)
+	if have != nil && have.epoch != c.Epoch && slices.ContainsFunc(list, isGlobal) {
+		a.rebound = true // an optimistic read may lack a new bucket
+	}
 	set := newIndexSet(c.At, c.Epoch, c.Bound, strings.Clone(c.Audited), list)
 	if have != nil {
 		for _, x := range have.list {

@@ -733,6 +733,22 @@ func (m *Machine) Count(c placement.CollectionID) (docs, bytes uint64, err error
 	return total.docs, total.bytes, nil
 }
 
+// PartitionsAbove returns the partitions that have more than a number of a collection's documents, with their counts.
+func (m *Machine) PartitionsAbove(c placement.CollectionID, docs uint64) map[placement.PartitionID]uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if m.sums.totals[c].docs <= docs {
+		return nil
+	}
+	above := map[placement.PartitionID]uint64{}
+	for _, p := range m.view.Load().partitions {
+		if n := m.counts[countKey{p, c}].docs; n > docs {
+			above[p] = n
+		}
+	}
+	return above
+}
+
 // newestReader finds newest versions, one after the other: in memory, or else in the engine. It
 // finds what was applied when it was made, or later.
 type newestReader struct {

@@ -85,6 +85,9 @@ func readRequest(r *txn.Reader) *Request {
 // checkRequest refuses a request that its transaction does not fit.
 func (t *Txn) checkRequest() error {
 	q := t.Request
+	if q == nil && t.isBulk() {
+		return t.Decide.Bulk.check()
+	}
 	if q == nil {
 		return nil
 	}

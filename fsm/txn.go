@@ -61,6 +61,7 @@ type Decide struct {
 	MaxP         hlc.Timestamp
 	Participants []placement.PartitionID
 	Part         txn.Part
+	Bulk         *Bulk // replaces Part; nil: none
 }
 
 // Resolve tells a participant home's decision; At is the commit timestamp.
@@ -93,17 +94,25 @@ func (t *Txn) Parts() iter.Seq2[placement.PartitionID, *txn.Part] {
 		case t == nil:
 		case t.Prepare != nil:
 			yield(t.Partition, &t.Prepare.Part)
+		case t.isBulk():
+			yieldParts(t.Decide.Bulk.Parts, yield)
 		case t.Decide != nil:
 			yield(t.Partition, &t.Decide.Part)
 		case t.Commit != nil:
-			for i := range t.Commit.Parts {
-				if p := &t.Commit.Parts[i]; !yield(p.Partition, &p.Part) {
-					return
-				}
-			}
+			yieldParts(t.Commit.Parts, yield)
 		}
 	}
 }
+
+func yieldParts(parts []PartitionPart, yield func(placement.PartitionID, *txn.Part) bool) {
+	for i := range parts {
+		if !yield(parts[i].Partition, &parts[i].Part) {
+			return
+		}
+	}
+}
+
+func (t *Txn) isBulk() bool { return t.Decide != nil && t.Decide.Bulk != nil }
 
 // Forget drops home's record of a commit: every participant has resolved it.
 type Forget struct{}
@@ -161,6 +170,8 @@ func (t *Txn) kind() commandKind {
 		return kindPoll
 	case t.Prepare != nil:
 		return kindPrepare
+	case t.isBulk():
+		return kindDecideBulk
 	case t.Decide != nil && t.Request != nil:
 		return kindDecideWrite
 	case t.Decide != nil:
@@ -197,17 +208,8 @@ func (t *Txn) check() error {
 	case t.Decide != nil && len(t.Decide.Participants) > txn.MaxParticipants:
 		return fmt.Errorf("a transaction of %d participants", len(t.Decide.Participants))
 	}
-	var parts []PartitionPart
-	switch {
-	case t.Prepare != nil:
-		parts = []PartitionPart{{Part: t.Prepare.Part}}
-	case t.Decide != nil:
-		parts = []PartitionPart{{Part: t.Decide.Part}}
-	case t.Commit != nil:
-		parts = t.Commit.Parts
-	}
-	for i := range parts {
-		if err := parts[i].Part.Check(); err != nil {
+	for _, part := range t.Parts() {
+		if err := part.Check(); err != nil {
 			return err
 		}
 	}
@@ -224,14 +226,12 @@ func (t *Txn) encodedLen() int {
 	switch {
 	case t.Prepare != nil:
 		return n + 3 + 5*len(t.Prepare.Participants) + txn.PartLen(&t.Prepare.Part)
+	case t.isBulk():
+		return n + 5*len(t.Decide.Participants) + partsLen(t.Decide.Bulk.Parts) + txn.IDLen*len(t.Decide.Bulk.Requests)
 	case t.Decide != nil:
 		return n + 5*len(t.Decide.Participants) + txn.PartLen(&t.Decide.Part)
 	case t.Commit != nil:
-		size := n
-		for i := range t.Commit.Parts {
-			size += 5 + txn.PartLen(&t.Commit.Parts[i].Part)
-		}
-		return size
+		return n + partsLen(t.Commit.Parts)
 	}
 	return n
 }
@@ -256,6 +256,9 @@ func (t *Txn) append(dst []byte) []byte {
 	case t.Decide != nil:
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Decide.MaxP))
 		dst = txn.AppendPartitions(dst, t.Decide.Participants)
+		if t.isBulk() {
+			return t.Decide.Bulk.append(dst)
+		}
 		dst = txn.AppendPart(dst, &t.Decide.Part)
 	case t.Resolve != nil:
 		dst = append(dst, bit(t.Resolve.Commit))
@@ -269,11 +272,7 @@ func (t *Txn) append(dst []byte) []byte {
 		dst = append(dst, bit(t.Poll.Deny))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Poll.Raise))
 	case t.Commit != nil:
-		dst = binary.AppendUvarint(dst, uint64(len(t.Commit.Parts)))
-		for i := range t.Commit.Parts {
-			dst = binary.AppendUvarint(dst, uint64(t.Commit.Parts[i].Partition))
-			dst = txn.AppendPart(dst, &t.Commit.Parts[i].Part)
-		}
+		dst = appendParts(dst, t.Commit.Parts)
 	}
 	return dst
 }
@@ -332,6 +331,8 @@ func (d *entryDecoder) txn(kind commandKind) *Txn {
 			t.Request = readRequest(r)
 		}
 		t.Decide = &Decide{MaxP: r.Time(), Participants: r.Partitions(), Part: r.Part()}
+	case kindDecideBulk:
+		t.Decide = &Decide{MaxP: r.Time(), Participants: r.Partitions(), Bulk: readBulk(r)}
 	case kindResolve:
 		t.Resolve = &room.resolve
 		t.Resolve.Commit, t.Resolve.At = truth(), r.Time()
@@ -341,14 +342,7 @@ func (d *entryDecoder) txn(kind commandKind) *Txn {
 		if kind == kindCommitWrite {
 			t.Request = readRequest(r)
 		}
-		n := r.Count(1+3, txn.MaxParticipants)
-		if n == 0 {
-			r.Fail(errors.New("a commit of nothing"))
-		}
-		t.Commit = &Commit{Parts: make([]PartitionPart, 0, n)}
-		for range n {
-			t.Commit.Parts = append(t.Commit.Parts, PartitionPart{placement.PartitionID(r.Uvarint32()), r.Part()})
-		}
+		t.Commit = &Commit{Parts: readParts(r)}
 	case kindForget:
 		t.Forget = &Forget{}
 	}
@@ -548,6 +542,9 @@ func (a *applier) decideTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 		return txn.Answer{State: txn.Aborted, Duplicate: true, Write: known}, nil
 	}
 	at = max(at, t.Decide.MaxP)
+	if t.isBulk() {
+		return a.decideBulk(at, t)
+	}
 	intents, conflict, err := a.evaluatePart(t, t.Partition, &t.Decide.Part, max(at, a.meta.clock+1))
 	switch {
 	case err != nil:

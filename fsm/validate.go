@@ -96,7 +96,7 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 		if no := a.notDropped(w.Collection); no != nil {
 			return no, nil
 		}
-		if a.view.outdated(w.Collection, epoch) {
+		if a.view.outdated(w.Collection, epoch) || a.outdatedEntry(w.Collection, epoch) {
 			return &txn.Conflict{Code: api.CodeStaleEpoch, Collection: w.Collection, ID: w.ID, Detail: outdatedDetail}, nil
 		}
 	}

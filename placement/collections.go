@@ -46,6 +46,8 @@ const (
 	listAccessPolicy
 	listIndexing
 	listExpanding
+	listBuckets
+	listSpreading
 )
 
 // unsettled is the position in listChanged of a collection that waits for a shard group.
@@ -71,8 +73,15 @@ func (c *Collection) listKeys() (keys []string) {
 		add(listEpochs, uint64(epoch))
 	}
 	for i := range c.Indexes {
-		if x := &c.Indexes[i]; x.Spec.ByValue() || x.Releasing {
+		x := &c.Indexes[i]
+		if x.Spec.ByValue() || x.Releasing {
 			add(listByValue, uint64(x.ID))
+		}
+		if x.hasBuckets() && !c.Dropping() {
+			add(listBuckets, 0)
+		}
+		if _, ok := x.Spreading(); ok && !c.Dropping() {
+			add(listSpreading, 0)
 		}
 	}
 	if slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.Spec.Expires }) {

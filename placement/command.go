@@ -80,6 +80,7 @@ type Command struct {
 	SetGlobal     *SetGlobal
 	Converted     *Converted
 	Confirm       *Confirm
+	Spread        *Spread
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By

@@ -53,6 +53,7 @@ func (c *SetGlobal) apply(s *State) *Result {
 	}
 	if c.Global {
 		x.Converting = true
+		x.Spread, x.Spreads = nil, 0
 		x.GlobalAt = max(c.Time, x.GlobalAt+1)
 		x.Epoch = s.Epoch + 1
 		x.Building, x.Unheard = s.groupIDs(), s.groupIDs()

@@ -50,6 +50,9 @@ type Index struct {
 	GlobalAt              uint64
 	Converting, Releasing bool // it is becoming global, or local; see globalindex.go
 
+	Spread  []SpreadValue // the values with several buckets; see buckets.go
+	Spreads uint8         // how many spreads have begun
+
 	keys *index.Index // of one with entries by value
 }
 

@@ -260,6 +260,7 @@ func (s *State) clone(c *Clone) *Result {
 			continue
 		}
 		s.NextIndex++
+		x.Spread, x.Spreads = nil, 0
 		if x.Converting || x.Releasing {
 			x.Converting, x.Releasing, x.Unheard, x.keys = false, false, nil, nil
 			x.parse()

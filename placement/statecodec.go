@@ -122,6 +122,7 @@ func (f *codec) sections(s *State, all []*Collection) {
 	f.erasedAt(all)
 	f.ownIndexes(all)
 	f.globalIndexes(all)
+	f.spreadValues(all)
 	f.history(&s.History)
 	f.journal(&s.Journal)
 	f.moves(s)

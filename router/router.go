@@ -71,6 +71,9 @@ type Options struct {
 	ScanChunk int
 	// FindDocs is the number of documents that a group examines per query request. Zero means 20,000.
 	FindDocs int
+	// BucketEntries is how many entries a value of a global index has in one partition before it can be spread.
+	// Zero means 100,000.
+	BucketEntries uint64
 	// AnyPlan, if not 0, selects an arbitrary valid query plan instead of the cheapest.
 	AnyPlan uint64
 }
@@ -83,6 +86,7 @@ func (o Options) withDefaults() Options {
 	o.RetryTimeout = cmp.Or(max(o.RetryTimeout, 0), 10*time.Second)
 	o.AttemptTimeout = cmp.Or(max(o.AttemptTimeout, 0), 2*time.Second)
 	o.StatusTimeout = cmp.Or(max(o.StatusTimeout, 0), time.Second)
+	o.BucketEntries = cmp.Or(o.BucketEntries, 100_000)
 	o.ScanChunk = cmp.Or(max(o.ScanChunk, 0), 256<<10)
 	o.ResponseMemory = cmp.Or(max(o.ResponseMemory, 0), 64<<20)
 	// The largest request must fit the budget.

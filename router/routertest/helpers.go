@@ -466,7 +466,7 @@ func (c *FakeCluster) Held(t testing.TB, collection string, x *placement.Index) 
 		t.Fatal(err)
 	}
 	for _, e := range entries {
-		if id, ok := unique.Holder(e.Body); !ok || holder[e.ID] != id {
+		if id, ok := unique.Holder(e.Body); !ok || holder[unique.InBuckets(e.ID, 1)] != id {
 			t.Errorf("an entry names %s, and %q holds its value", id, holder[e.ID])
 		}
 	}

@@ -29,12 +29,12 @@ type Unique struct {
 	Error      string    `json:"error,omitempty"` // why it was not compared
 }
 
+// uniqueAtOnce is about how many entries are held in memory: more documents are read several times. Tests lower it.
+var uniqueAtOnce uint64 = 2_000_000
+
 const (
 	// uniqueFindings is how many findings of one collection are listed.
 	uniqueFindings = 100
-	// uniqueAtOnce is about how many entries are held in memory: more documents
-	// are read several times.
-	uniqueAtOnce = 2_000_000
 	// rowCharge is what a document counts for beside its bytes, as on the nodes.
 	rowCharge = 512
 	// holdTime is how long history is held if the check is gone.
@@ -85,6 +85,9 @@ func compareUnique(ctx context.Context, db *client.DB, o Options, info *client.C
 	rate := cmp.Or(o.RateKiB, defaultRateKiB)
 	c := comparison{u: &u, set: unique.SetOf(of), entries: entries, db: db, bytesPerSecond: float64(rate) * 1024, began: time.Now(), progress: o.Progress}
 	c.global = len(of.Indexes) > 0 && of.Indexes[0].Spec.Global
+	if c.global {
+		c.generation = unique.Generation(&of.Indexes[0])
+	}
 	err := c.run(ctx)
 	if err != nil || u.Found > 0 {
 		// A drop removes the entries, and another collection or index may have taken the name.
@@ -121,12 +124,13 @@ func dropped(ctx context.Context, db *client.DB, of *placement.Collection) (bool
 
 // comparison is one collection's.
 type comparison struct {
-	u        *Unique
-	global   bool // the entries are of a global index
-	set      *unique.Set
-	entries  string // the name under which the entries are read
-	db       *client.DB
-	progress func(documents, bytes uint64)
+	u          *Unique
+	global     bool   // the entries are of a global index
+	generation string // begins their IDs
+	set        *unique.Set
+	entries    string // the name under which the entries are read
+	db         *client.DB
+	progress   func(documents, bytes uint64)
 
 	bytesPerSecond float64
 	began          time.Time
@@ -211,7 +215,7 @@ func (c *comparison) part(ctx context.Context, first string, count, some bool) e
 		for n := range c.set.Constraints() {
 			for _, b := range first {
 				if c.u.Index != "" {
-					prefixes = append(prefixes, string(b))
+					prefixes = append(prefixes, c.generation+string(b))
 				} else {
 					prefixes = append(prefixes, fmt.Sprintf("%d:%c", n, b))
 				}
@@ -227,7 +231,8 @@ func (c *comparison) part(ctx context.Context, first string, count, some bool) e
 			}
 			c.u.Entries++
 			holder, ok := unique.Holder(d.Body())
-			switch id, there := held[d.ID]; {
+			entry := unique.InBuckets(d.ID, 1)
+			switch id, there := held[entry]; {
 			case !ok:
 				c.found("", "the entry %s of a unique value names no document: %s", d.ID, d.Body())
 			case !there && c.global:
@@ -237,7 +242,7 @@ func (c *comparison) part(ctx context.Context, first string, count, some bool) e
 			case id != holder:
 				c.found(id, "the document holds a unique value whose entry %s names %s", d.ID, holder)
 			}
-			delete(held, d.ID)
+			delete(held, entry)
 		}
 		if err := it.Err(); err != nil {
 			return err

@@ -128,15 +128,16 @@ func TestUniqueValues(t *testing.T) {
 	if slices.Sort(got); !slices.Equal(got, want) || r.Verdict() != Wrong || r.Unique[0].Found != 3 {
 		t.Errorf("found %s: %s", r.Verdict(), strings.Join(got, "\n"))
 	}
-	// In parts.
-	parts := Unique{Collection: "users"}
-	c := comparison{u: &parts, set: set, entries: unique.Name("users", 0), db: db, bytesPerSecond: 1 << 30, began: time.Now(), progress: func(uint64, uint64) {}}
-	for i := 0; i < len(base64); i += 16 {
-		if err := c.part(ctx, base64[i:i+16], i == 0, true); err != nil {
-			t.Fatal(err)
-		}
+	// In parts, and with a global index.
+	defer func(n uint64) { uniqueAtOnce = n }(uniqueAtOnce)
+	uniqueAtOnce = 10
+	if _, err := users.CreateIndex(ctx, client.Index{Name: "team", Fields: []string{"team"}, Global: true}); err != nil {
+		t.Fatal(err)
 	}
-	if parts.Documents != 39 || parts.Entries != 78 || parts.Found != 3 {
+	if err := users.AwaitIndex(ctx, "team"); err != nil {
+		t.Fatal(err)
+	}
+	if parts := run().Unique; parts[0].Documents != 39 || parts[0].Entries != 78 || parts[0].Found != 3 || parts[2].Entries != 39 || parts[2].Found != 0 {
 		t.Errorf("in parts: %+v", parts)
 	}
 	// One that nobody can write to.

@@ -103,6 +103,8 @@ type Config struct {
 
 	// Balance is how the balancer measures and decides. Only tests set it.
 	Balance balance.Options
+	// BucketEntries is that of router.Options. Only tests set it.
+	BucketEntries uint64
 
 	// SlowQuery is how long a query takes that is logged, without its values. Zero means 1s,
 	// less than zero that none is.

@@ -308,7 +308,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		Router: router.Options{
 			Self: n.self, Placement: n.places, Groups: router.FromHost(n.host), Peers: n.peers, RoundTrip: n.links.roundTrip,
 			Clock: n.clock, Settled: n.clocks.agreed.Settled(), Logger: log.Named("router"), SlowQuery: max(n.cfg.SlowQuery, 0),
-			MaxDocument: n.cfg.MaxDocumentBytes, Status: n.status, Running: n.running,
+			MaxDocument: n.cfg.MaxDocumentBytes, Status: n.status, Running: n.running, BucketEntries: n.cfg.BucketEntries,
 		},
 		Admin: admin.ServiceOptions{
 			Init: func(ctx context.Context, req *api.ClusterInitRequest) (*api.ClusterInitReply, error) {

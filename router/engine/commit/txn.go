@@ -209,6 +209,7 @@ type Transaction struct {
 	Ordered    bool
 	LocksFirst bool         // it holds pessimistic locks
 	Request    *fsm.Request // the single write that it executes; nil: none
+	bulk       *fsm.Bulk    // the single writes that it executes; nil: none
 	// built is the epoch from which the parts were derived. Groups reject writes to a collection that has
 	// gained a unique index since.
 	built       placement.Epoch
@@ -431,7 +432,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 				return api.Refuse(api.CodeBadRequest, "%s: the search of index %d in partition %d cannot be", c.Name, x.Index, x.Partition)
 			}
 			part, searched := t.Part(placement.PartitionID(x.Partition)), searchRange(coll, x)
-			if unique.IsEntries(searched.Collection) && !hasEntries(v, coll, &searched) {
+			if unique.IsEntries(searched.Collection) && !hasEntries(v, coll, &searched, x.Traits) {
 				t.rejection = api.Refuse(api.CodeTxnConflict, "%s: was searched by an index that has changed since (run the transaction again)", c.Name)
 				continue
 			}
@@ -693,8 +694,8 @@ func (t *Transaction) oneGroup(ctx context.Context, ps []placement.PartitionID) 
 	}
 }
 
-// acrossGroups continues a single-group commit with two-phase commit after a partition has moved. An earlier
-// attempt may have succeeded; each partition has stored its outcome.
+// acrossGroups runs two-phase commit. It can continue a single-group commit after a partition has moved, because
+// each partition has stored the outcome of an earlier attempt.
 func (t *Transaction) acrossGroups(ctx context.Context, ps []placement.PartitionID, unknown bool) (txn.Answer, *api.Error) {
 	ended := make(chan txnEnd, 1)
 	if !newTxnDriver(t, ps, unknown, ended).begin() {
@@ -733,7 +734,7 @@ func (t *Transaction) Verify(ctx context.Context) *api.Error {
 	var p router.Backoff
 	for {
 		v := t.r.Opts.Placement.View()
-		if e := t.renamed(v); e != nil {
+		if e := cmp.Or(t.renamed(v), t.changedEntries(v)); e != nil {
 			return e
 		}
 		// A group may need several requests, because every part may repeat the ranges.

@@ -48,7 +48,7 @@ func newTxnDriver(t *Transaction, ps []placement.PartitionID, unknown bool, ende
 	exclusive := t.exclusive && t.Request == nil // each attempt of a single write has its own ID
 	// A scan locks many partitions in one step, so no order of the steps prevents a deadlock.
 	t.Ordered = t.Ordered && !exclusive && !t.HasScanned()
-	staged := !t.LocksFirst && !t.locked() && t.Request == nil && len(d.others) <= maxStaged && !t.HasScanned()
+	staged := !t.LocksFirst && !t.locked() && t.Request == nil && t.bulk == nil && len(d.others) <= maxStaged && !t.HasScanned()
 	d.c = txn.NewCoordinator(txn.Spec{
 		ID: t.ID, Home: t.Coordinator, Deadline: t.deadline, Ordered: t.Ordered, Participants: slices.Clone(d.others),
 		Parallel: exclusive || staged, Exclusive: exclusive, FirstVotes: t.HasScanned() && !exclusive && t.Request == nil,
@@ -260,7 +260,7 @@ func (d *txnDriver) stepLocked(m txn.Message) *step {
 	case txn.Decide:
 		s.built = d.t.built
 		s.x = &fsm.Txn{ID: d.t.ID, Partition: m.To, Request: d.t.Request, Decide: &fsm.Decide{
-			MaxP: m.At, Participants: d.others, Part: *cmp.Or(d.t.sent[m.To], &txn.Part{By: d.t.By}),
+			MaxP: m.At, Participants: d.others, Part: *cmp.Or(d.t.sent[m.To], &txn.Part{By: d.t.By}), Bulk: d.t.bulk,
 		}}
 	default:
 		s.x = fsm.MessageTxn(d.t.ID, m)

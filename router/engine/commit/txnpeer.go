@@ -206,11 +206,13 @@ func (r *Committer) serveSteps(ctx context.Context, body []byte) ([]byte, error)
 
 // writesUnknownCollection reports whether a command writes to a collection that was created after a view.
 func writesUnknownCollection(v *placement.View, x *fsm.Txn) bool {
-	writes := func(p *txn.Part) bool {
-		return slices.ContainsFunc(p.Writes, func(w txn.Write) bool { return w.Collection > v.NextCollection && !unique.IsEntries(w.Collection) })
+	isUnknown := func(w txn.Write) bool { return w.Collection > v.NextCollection && !unique.IsEntries(w.Collection) }
+	for _, part := range x.Parts() {
+		if slices.ContainsFunc(part.Writes, isUnknown) {
+			return true
+		}
 	}
-	return x.Prepare != nil && writes(&x.Prepare.Part) || x.Decide != nil && writes(&x.Decide.Part) ||
-		x.Commit != nil && slices.ContainsFunc(x.Commit.Parts, func(p fsm.PartitionPart) bool { return writes(&p.Part) })
+	return false
 }
 
 // decodeStepsBody decodes a request of steps, with the sender's clock.
@@ -379,20 +381,10 @@ func (r *Committer) txnReadLocal(ctx context.Context, g router.Group, q *txnRead
 func (r *Committer) countSteps(ctx context.Context, steps []*step) {
 	v := r.Opts.Placement.View()
 	locality := r.Locality(ctx, v)
-	count := func(p placement.PartitionID, part *txn.Part) {
-		for i := range part.Writes {
-			r.Loads.Served(v, p, part.Writes[i].Collection, part.Writes[i].ID, locality, true)
-		}
-	}
 	for _, s := range steps {
-		switch x := s.x; {
-		case x.Prepare != nil:
-			count(x.Partition, &x.Prepare.Part)
-		case x.Decide != nil:
-			count(x.Partition, &x.Decide.Part)
-		case x.Commit != nil:
-			for i := range x.Commit.Parts {
-				count(x.Commit.Parts[i].Partition, &x.Commit.Parts[i].Part)
+		for p, part := range s.x.Parts() {
+			for i := range part.Writes {
+				r.Loads.Served(v, p, part.Writes[i].Collection, part.Writes[i].ID, locality, true)
 			}
 		}
 	}

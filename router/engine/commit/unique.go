@@ -32,6 +32,8 @@ type uniqueEntry struct {
 func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 	t.entries = map[string]uniqueEntry{}
 	for _, d := range docs {
+		// In the next phase of a spread, another attempt would add the entry elsewhere.
+		t.exclusive = t.exclusive || slices.ContainsFunc(d.takes, d.set.IsSpreading)
 		for _, h := range d.gives {
 			t.names[h.In] = d.coll.Name
 			t.entries[entryName(&h)] = uniqueEntry{id: d.id()}
@@ -81,14 +83,31 @@ func searchRange(coll *placement.Collection, s *api.TxnSearch) txn.Range {
 	return r
 }
 
-// hasEntries reports whether a range is of the present entries of one of a collection's indexes.
-func hasEntries(v *placement.View, coll *placement.Collection, r *txn.Range) bool {
+// hasEntries reports whether a range is of the present entries of one of a collection's indexes. After
+// another spread, the query that has read it may have missed a bucket.
+func hasEntries(v *placement.View, coll *placement.Collection, r *txn.Range, spreads uint8) bool {
 	isValid := v.Level >= placement.Level5 && max(len(r.From), len(r.To)) <= v.Level.MaxIDBytes()
 	return isValid && slices.ContainsFunc(coll.Indexes, func(x placement.Index) bool {
 		generation := unique.Generation(&x)
 		isPresent := strings.HasPrefix(r.From, generation) && strings.HasPrefix(r.To, generation) || mutant.On(mutant.GlobalGenerationsAlike)
-		return unique.IndexEntries(x.ID) == r.Collection && x.Locates() && isPresent
+		return unique.IndexEntries(x.ID) == r.Collection && x.Locates() && isPresent && x.Spreads == spreads
 	})
+}
+
+// changedEntries returns a conflict if the transaction has read entries by value, and their collection has changed
+// since the transaction was built. The groups cannot tell that from a validation with the view's epoch.
+func (t *Transaction) changedEntries(v *placement.View) *api.Error {
+	for _, part := range t.Parts {
+		for _, r := range part.Ranges {
+			if !unique.IsEntries(r.Collection) {
+				continue
+			}
+			if owner, ok := unique.Owner(v.State, r.Collection); ok && owner.Epoch > t.built {
+				return t.entryConflict(&txn.Conflict{Code: api.CodeTxnConflict, Collection: r.Collection})
+			}
+		}
+	}
+	return nil
 }
 
 func entryName(h *unique.Held) string { return fmt.Sprint(uint32(h.In), "/", h.Entry) }
@@ -160,7 +179,7 @@ func ValueChanges(set *unique.Set, id string, was, is doc.Raw) (gives, takes []u
 	}
 	for _, h := range old {
 		if !has[h] {
-			gives = append(gives, h)
+			gives = set.AppendDeleted(gives, h)
 		}
 	}
 	clear(has)
@@ -169,7 +188,7 @@ func ValueChanges(set *unique.Set, id string, was, is doc.Raw) (gives, takes []u
 	}
 	for _, h := range now {
 		if !has[h] && set.Takes(&h) {
-			takes = append(takes, h)
+			takes = append(takes, set.Added(h))
 		}
 	}
 	return gives, takes

@@ -98,10 +98,10 @@ func (t *target) rank() int {
 	return 1
 }
 
-// mayLackEntries reports whether groups have lost log entries in a recovery since a unique index was created.
+// mayLackEntries reports whether groups have lost log entries in a recovery since an index got its entries by value.
 func mayLackEntries(v *placement.View, x *placement.Index) bool {
 	n := len(v.Recoveries)
-	return x.Spec.Unique && n > 0 && int64(v.Recoveries[n-1].Time) >= hlc.Timestamp(x.CreatedAt).Time().UnixMilli()
+	return n > 0 && int64(v.Recoveries[n-1].Time) >= hlc.Timestamp(max(x.CreatedAt, x.GlobalAt)).Time().UnixMilli()
 }
 
 // completeEntries is a catalog, and a timestamp from which the entries of all indexes that it has built are complete.

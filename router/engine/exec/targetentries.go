@@ -33,11 +33,16 @@ type foundEntries struct {
 type entrySpan struct {
 	unique.Span
 	reverse *scan.Query // reads it backward; nil: it is read forward
+	buckets int         // that share the limit of an unordered read
 }
 
 // restrict makes a request read the span.
 func (s *entrySpan) restrict(q *scan.Request) {
 	q.In.Prefix = s.Prefix
+	if s.buckets > 1 {
+		const spare = 16 // buckets differ in size
+		q.First = min(q.First, 2*q.First/s.buckets+spare)
+	}
 	if s.reverse != nil {
 		q.Query = *s.reverse
 		return
@@ -69,21 +74,28 @@ func backward(s unique.Span) (q *scan.Query, err error) {
 
 // spans returns where a global index has the entries of the find.
 func (t *target) spans() (all []entrySpan, err error) {
-	hasApart := t.index.GlobalAt != 0 && len(t.index.Spec.Fields) > 1
 	for _, v := range t.lookup.Values {
-		span := entrySpan{Span: unique.SpanOf(t.index, v.First, v.Rest)}
-		apart := entrySpan{Span: unique.ArraysOf(t.index, v.First)}
-		switch {
-		case t.isOrdered() && t.lookup.Reverse:
-			if span.reverse, err = backward(span.Span); err != nil {
-				return nil, err
-			}
-		case t.isOrdered() && v.Rest == nil: // the limit must not cut off the entries at the end
-			span.Until = apart.After
+		scalars, arrays := unique.SpanOf(t.index, v.First, v.Rest), unique.ArraysOf(t.index, v.First)
+		isReverse := t.isOrdered() && t.lookup.Reverse
+		if t.isOrdered() && !isReverse && v.Rest == nil { // the limit must not cut off the entries at the end
+			scalars.Until = arrays.After
 		}
-		all = append(all, span)
-		if hasApart && span.Until < apart.Until {
-			all = append(all, apart)
+		readsArrays := t.index.GlobalAt != 0 && len(t.index.Spec.Fields) > 1 && scalars.Until < arrays.Until
+		buckets := t.index.SpreadOf(unique.ValueOf(scalars.Prefix)).Buckets
+		for bucket := range buckets {
+			span := entrySpan{Span: scalars.InBucket(bucket)}
+			if !t.isOrdered() {
+				span.buckets = int(buckets)
+			}
+			if isReverse {
+				if span.reverse, err = backward(span.Span); err != nil {
+					return nil, err
+				}
+			}
+			all = append(all, span)
+			if readsArrays {
+				all = append(all, entrySpan{Span: arrays.InBucket(bucket)})
+			}
 		}
 	}
 	return all, nil
@@ -210,7 +222,7 @@ func (t *target) searches(at uint64) (all []api.TxnSearch) {
 	add := func(from, to string) {
 		all = append(all, api.TxnSearch{
 			Index: uint32(unique.IndexEntries(t.index.ID)), Partition: uint32(unique.Partition(f.coll.Hash(), from, f.view.Partitions())),
-			From: []byte(from), To: []byte(to), At: at,
+			From: []byte(from), To: []byte(to), At: at, Traits: t.index.Spreads,
 		})
 	}
 	for _, key := range t.keys {

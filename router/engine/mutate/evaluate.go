@@ -86,6 +86,7 @@ func (b *batch) proposeEvaluated(ctx context.Context, g router.Group, items []in
 			others = append(others, i)
 		}
 	}
+	mine = b.writeInBulk(ctx, g, mine, set)
 	var taken atomic.Int64
 	b.r.Parallel(min(len(mine), commit.MaxParallelReads), func(int) {
 		for n := taken.Add(1); int(n) <= len(mine); n = taken.Add(1) {
@@ -95,14 +96,17 @@ func (b *batch) proposeEvaluated(ctx context.Context, g router.Group, items []in
 	return others
 }
 
+func (b *batch) newEvaluatedWrite(g router.Group, i int, set *unique.Set) *evaluatedWrite {
+	item := &b.req.Items[i]
+	key := fsm.ReadKey{Partition: router.PartitionOf(b.view, b.coll, item.ID), Epoch: b.view.Epoch, Collection: b.coll.ID, ID: item.ID}
+	return &evaluatedWrite{b: b, g: g, i: i, item: item, set: set, hooks: b.hooksFor(item), rules: b.rules, key: key}
+}
+
 // writeEvaluated retries one item until it has a final result or its deadline has passed.
 func (b *batch) writeEvaluated(ctx context.Context, g router.Group, i int, set *unique.Set) {
-	item := &b.req.Items[i]
-	w := &evaluatedWrite{b: b, g: g, i: i, item: item, set: set, hooks: b.hooksFor(item), rules: b.rules, key: fsm.ReadKey{
-		Partition: router.PartitionOf(b.view, b.coll, item.ID), Epoch: b.view.Epoch, Collection: b.coll.ID, ID: item.ID,
-	}}
+	w := b.newEvaluatedWrite(g, i, set)
 	waiting, cancel := b.r.WithDeadline(ctx)
-	release := b.r.latches.acquire(waiting, latchKey{b.coll.ID, item.ID})
+	release := b.r.latches.acquire(waiting, latchKey{b.coll.ID, w.key.ID})
 	cancel()
 	if release == nil {
 		b.finish(i, shardgroup.Outcome{Err: shardgroup.ErrTimeout})
@@ -162,22 +166,13 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	if err != nil {
 		return fail(err)
 	}
-	read := txn.Read{Collection: w.key.Collection, ID: w.key.ID, At: hlc.Timestamp(old.UpdatedAt)}
-	still := w.unchanged(read.At, since)
+	base := hlc.Timestamp(old.UpdatedAt)
+	still := w.unchanged(base, since)
 	if rejection != nil {
 		return w.reject(ctx, t, &still, rejection)
 	}
 
-	part := t.Part(t.Coordinator)
-	part.Reads = append(part.Reads, read)
-	op := txn.OpOf(&api.WriteItem{Op: api.OpPut, Body: body, Paths: w.paths}, w.b.view.Level)
-	if w.item.RestoreCreatedAt != 0 {
-		op.RestoreVersion, op.RestoreCreatedAt = w.item.RestoreVersion, w.item.RestoreCreatedAt
-	}
-	if body == nil {
-		op = txn.Op{Op: api.OpDelete}
-	}
-	part.Writes = append(part.Writes, txn.Write{Collection: w.key.Collection, ID: w.key.ID, MaxBytes: uint32(w.b.r.Limits(w.b.view).MaxBytes), Ops: []txn.Op{op}})
+	op := w.addDocument(t, base, body)
 	var gives, takes []unique.Held
 	if w.set != nil {
 		if rejection := w.set.Check(w.key.ID, body); rejection != "" {
@@ -196,16 +191,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 			gives = nil
 		}
 	}
-	for _, h := range gives {
-		if !mutant.On(mutant.UniqueKept) {
-			t.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: api.OpDelete, Body: h.Give(w.key.ID)})
-		}
-	}
-	for _, h := range takes {
-		if !mutant.On(mutant.UniqueUntaken) {
-			t.AddEntry(w.b.view, w.b.coll, h, commit.TakeOp(w.set, &h, w.key.ID))
-		}
-	}
+	w.addEntries(t, gives, takes)
 	if w.b.concernsReferences(w.item) || len(w.hooks) > 0 {
 		writing := commit.WithSubject(hook.WithWriter(ctx, hook.Writer{Actor: w.b.actor(), Origin: w.b.origin}), w.b.user)
 		if err := t.EnforceReferences(writing, w.b.view, w.b.coll, w.key.ID, old.Body, body); err != nil {
@@ -213,7 +199,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 		}
 	}
 	if len(w.hooks) > 0 && w.fitsOneCommand(t) {
-		return w.propose(ctx, &op, read.At)
+		return w.propose(ctx, &op, base)
 	}
 	// A transaction that holds no lock and needs one other partition cannot deadlock, so it may wait.
 	t.Ordered = !t.LocksFirst && len(t.Parts) <= 2
@@ -245,6 +231,36 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 		return fail(w.b.r.Describe(&api.Error{Code: c.Code}, w.b.subject(w.i), c.Detail))
 	default:
 		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Version: c.Version, Detail: c.Detail})
+	}
+}
+
+// addDocument makes a transaction replace the version base with a body, and returns that operation.
+func (w *evaluatedWrite) addDocument(t *commit.Transaction, base hlc.Timestamp, body []byte) txn.Op {
+	part := t.Part(w.key.Partition)
+	part.Reads = append(part.Reads, txn.Read{Collection: w.key.Collection, ID: w.key.ID, At: base})
+	op := txn.OpOf(&api.WriteItem{Op: api.OpPut, Body: body, Paths: w.paths}, w.b.view.Level)
+	if w.item.RestoreCreatedAt != 0 {
+		op.RestoreVersion, op.RestoreCreatedAt = w.item.RestoreVersion, w.item.RestoreCreatedAt
+	}
+	if body == nil {
+		op = txn.Op{Op: api.OpDelete}
+	}
+	maxBytes := uint32(w.b.r.Limits(w.b.view).MaxBytes)
+	part.Writes = append(part.Writes, txn.Write{Collection: w.key.Collection, ID: w.key.ID, MaxBytes: maxBytes, Ops: []txn.Op{op}})
+	return op
+}
+
+// addEntries makes a transaction change the document's entries by value.
+func (w *evaluatedWrite) addEntries(t *commit.Transaction, gives, takes []unique.Held) {
+	for _, h := range gives {
+		if !mutant.On(mutant.UniqueKept) {
+			t.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: api.OpDelete, Body: h.Give(w.key.ID)})
+		}
+	}
+	for _, h := range takes {
+		if !mutant.On(mutant.UniqueUntaken) {
+			t.AddEntry(w.b.view, w.b.coll, h, commit.TakeOp(w.set, &h, w.key.ID))
+		}
 	}
 }
 

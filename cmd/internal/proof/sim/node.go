@@ -335,6 +335,7 @@ func (n *Node) config(l *life) node.Config {
 		DiskReserveBytes: diskReserve,
 		StateCacheBytes:  1 << 20,
 		Balance:          hasty,
+		BucketEntries:    3,         // so that values of global indexes are spread
 		NewestBytes:      256 << 10, // small, so that some are pushed out
 		Copies:           func(string) (backup.Store, error) { return n.c.copies.open(l.over), nil },
 		Host: func(c *shardgroup.Config) {

@@ -80,6 +80,8 @@ func (w *seats) Client(s Session) Step {
 			err = w.readTicket(ctx, c, ticket)
 		case n < 76:
 			err = w.readRounds(ctx, c, ticket)
+		case n < 82:
+			err = w.addRow(ctx, s)
 		case n < 98:
 			err = w.readRow(ctx, c, row, s.Rng.IntN(2) == 0)
 		default:
@@ -164,6 +166,30 @@ func (w *seats) toggleGuest(ctx context.Context, s Session, row int) error {
 		}
 		return c.Put(fmt.Sprint("guest-", id), seat{Row: row, Number: -1 - int(id%3), Ticket: -1 - int(id)})
 	}, client.TxTimeout(txPatience))
+}
+
+// addRow creates a row of its own in a bulk write, reads it, and deletes it in another.
+func (w *seats) addRow(ctx context.Context, s Session) error {
+	const size = 6
+	c, row := s.DB.Collection(w.full("")), seatRows*seatsPerRow+s.Rng.IntN(1<<40)
+	adds, deletes := s.DB.Bulk(), s.DB.Bulk()
+	for ticket := row * size; ticket < (row+1)*size; ticket++ {
+		id := fmt.Sprint("bulk-", ticket)
+		adds.Upsert(c, id, client.Inc("number", 1).Set("row", row).Set("ticket", ticket).Set("round", 0))
+		deletes.Delete(c, id)
+	}
+	if _, err := adds.Do(ctx); err != nil {
+		return err
+	}
+	n, err := c.CountWhere(ctx, client.D{"row": row, "number": 1})
+	if err != nil {
+		return err
+	}
+	if n != size {
+		w.anomaly("lost or repeated write", "a bulk write has incremented %d of %d documents once", n, size)
+	}
+	_, err = deletes.Do(ctx)
+	return err
 }
 
 func (w *seats) acknowledged(ticket int) int {

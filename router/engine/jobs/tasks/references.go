@@ -14,7 +14,6 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/jobs"
-	"github.com/impossibledb/idb/txn"
 )
 
 // checkDocuments is how many documents one step checks, and how many targets one query counts.
@@ -135,54 +134,5 @@ func (j referenceJob) drain(ctx context.Context, checking []reference.Reference)
 		}
 		collections = append(collections, c.ID)
 	}
-	for _, g := range router.GroupIDs(v) {
-		if _, e := j.r.drainCall.Do(ctx, v, router.Subject{Collection: j.c.Name}, &drainRequest{g, collections}); e != nil {
-			return false, e
-		}
-	}
-	// A prepared transaction moves with its partition, perhaps to a group that has responded already.
-	now, err := j.r.Opts.Placement.Refresh(ctx)
-	return err == nil && slices.Equal(now.Owners, v.Owners), err
-}
-
-// drainRequest is KindGroupDrain.
-type drainRequest struct {
-	group       placement.GroupID
-	collections []placement.CollectionID
-}
-
-func (q *drainRequest) GroupID() placement.GroupID { return q.group }
-
-func (q *drainRequest) Fields(c *router.Codec) {
-	c.Version()
-	router.Uvarint(c, &q.group)
-	router.List(c, &q.collections, 1, reference.MaxPerCollection+1, router.Uvarint)
-}
-
-func serveDrain(ctx context.Context, g router.Group, q *drainRequest) (*struct{}, error) {
-	whole, err := g.Wholly(func() error { return awaitPrepared(ctx, g, q.collections...) })
-	if err == nil && !whole {
-		err = api.Refuse(api.CodeUnavailable, "a partition of %s is moving (retry)", q.group)
-	}
-	return &struct{}{}, err
-}
-
-// awaitPrepared waits for the end of the transactions that are now about to write to the collections.
-func awaitPrepared(ctx context.Context, g router.Group, collections ...placement.CollectionID) error {
-	var first []txn.Open
-	for begun := false; ; begun = true {
-		f, err := g.Look(ctx, collections)
-		if err != nil {
-			return err
-		}
-		if !begun {
-			first = f.Undecided
-		}
-		if !slices.ContainsFunc(f.Undecided, func(o txn.Open) bool { return slices.Contains(first, o) }) {
-			return nil
-		}
-		if !router.Pause(ctx, buildPoll) {
-			return ctx.Err()
-		}
-	}
+	return j.r.drain(ctx, v, j.c.Name, collections)
 }

@@ -43,6 +43,7 @@ func New(r *router.Router, runner *jobs.Runner, commits *commit.Committer, write
 	t.drainCall = router.NewLeaderCall(r, api.KindGroupDrain, serveDrain)
 	runner.Register("reference", t.ReferenceJobs)
 	runner.Register("index", t.IndexJobs)
+	runner.Register(spreadKind, t.spreadJobs)
 	runner.Register("move", t.moveJobs)
 	if o.TimeOfDay != nil {
 		runner.Register("ttl", t.ttlJobs)
