@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/binary"
+	"hash/maphash"
 	"sync"
 
 	"github.com/impossibledb/idb/fsm/index"
@@ -36,9 +37,12 @@ type totals struct {
 }
 
 type totalKey struct {
-	index                   placement.IndexID
-	key, prefix, partitions string
+	index       placement.IndexID
+	key, prefix string
+	partitions  uint64 // a hash
 }
+
+var partitionsSeed = maphash.MakeSeed()
 
 type totalAt struct {
 	Total
@@ -64,7 +68,7 @@ func (c *totals) put(k totalKey, t totalAt) {
 		return
 	}
 	if !there {
-		c.bytes += len(k.key) + len(k.prefix) + len(k.partitions) + 100
+		c.bytes += len(k.key) + len(k.prefix) + 100
 	}
 	if c.known == nil || c.bytes > maxTotalsBytes {
 		c.known, c.bytes = map[totalKey]totalAt{}, 0
@@ -81,12 +85,12 @@ func (s *snapshot) Total(in int, x *plan.Index, key []byte) (t Total, err error)
 	if err != nil {
 		return t, err
 	}
-	var partitions []byte
+	partitions := make([]byte, 0, 2048)
 	for _, p := range places {
 		partitions = binary.AppendUvarint(partitions, uint64(p))
 	}
 	r, v := &s.of.Ranges[in], s.m.view.Load()
-	k := totalKey{placement.IndexID(x.Number), string(key), r.Prefix, string(partitions)}
+	k := totalKey{placement.IndexID(x.Number), string(key), r.Prefix, maphash.Bytes(partitionsSeed, partitions)}
 	old, current := s.m.totals.get(k), false
 	// A total of a later time is of no use, because this snapshot's rows may lack versions up to it.
 	if old.at > v.shifted && old.at <= s.at && old.at >= v.horizons.Get(r.Collection) {
