@@ -58,3 +58,6 @@ type Claims struct {
 	Until  uint64 // when it ends, in Unix seconds; 0: there is no token
 	Values []byte `wire:"optional" json:",omitempty"` // all claims, for access policies: a document in canonical bytes
 }
+
+// TokenExpired is the message of CodeNotLoggedIn for a token or an API key that has expired.
+const TokenExpired = "invalid token: it has expired (log in with a new token or API key)"

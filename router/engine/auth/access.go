@@ -249,7 +249,7 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 		return nil
 	}
 	if u == nil {
-		return errNotLoggedIn
+		return c.loginError(v)
 	}
 	if own, ok := req.(*api.AccessRequest); ok && (own.Change == api.AccessList || own.Change == api.AccessSetPassword && own.User.Name == u.Name || asksAboutItself(own, u.Name)) {
 		return nil // the list shows only this user

@@ -50,6 +50,15 @@ func (i *Identity) In(v *placement.View) *placement.User {
 	return u
 }
 
+// hasExpired reports whether the identity is that of a token or a correct API key whose time has passed.
+func (i *Identity) hasExpired(v *placement.View) bool {
+	if i.Claims.Until != 0 {
+		return uint64(time.Now().Unix()) >= i.Claims.Until
+	}
+	u, ok := v.User(i.User)
+	return ok && expired(u) && subtle.ConstantTimeCompare(u.Credentials.StoredKey, i.Key) == 1
+}
+
 // Unexpiring returns the identity without the expiry of its token. Work that was accepted while the token
 // was valid goes on under it; the gateway checks the current token before it accepts more.
 func (i Identity) Unexpiring() Identity {

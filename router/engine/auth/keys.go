@@ -14,6 +14,10 @@ var errBadKey = api.Refuse(api.CodeNotLoggedIn, "invalid API key: it is unknown,
 // key logs in with an API key. Only failures are delayed, because many clients may share a proxy's address.
 func (l *Logins) key(ctx context.Context, user, text, from, protocol string) (*Identity, error) {
 	who := &Identity{User: user, Key: api.HashKey(text)}
+	if who.hasExpired(l.view()) {
+		l.note(user, hostOf(from), protocol, errExpired)
+		return nil, errExpired
+	}
 	u := who.In(l.view())
 	if u == nil {
 		attempts := "key@" + hostOf(from)

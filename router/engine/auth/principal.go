@@ -122,10 +122,20 @@ func (c *Principal) userLocked(v *placement.View) (u *placement.User, itself boo
 	if c.node && c.who.User == "" && !c.delegated {
 		return nil, true
 	}
-	if u := c.who.In(v); u != nil {
-		return u, false
+	if c.who.User != "" { // a login that has ended must not gain the permissions of the certificate
+		return c.who.In(v), false
 	}
 	return (&Identity{User: c.certified}).In(v), false
+}
+
+// loginError says why the caller has no user.
+func (c *Principal) loginError(v *placement.View) *api.Error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.who.hasExpired(v) {
+		return errExpired
+	}
+	return errNotLoggedIn
 }
 
 // keepsRecords reports whether a request, sent by a node for its user, may access session records. Queries may

@@ -6,6 +6,7 @@ import (
 	"crypto"
 	"encoding/json"
 	"strings"
+	"time"
 
 	"github.com/coreos/go-oidc/v3/oidc"
 
@@ -23,10 +24,21 @@ const (
 
 var errBadToken = api.Refuse(api.CodeNotLoggedIn, "invalid token: it has expired, or its issuer, audience or signing key is not accepted (idb provider list shows the providers)")
 
+var errExpired = api.Refuse(api.CodeNotLoggedIn, api.TokenExpired)
+
 // Token logs in with an API key or a provider's token, from an address. protocol is for the audit log.
 func (l *Logins) Token(ctx context.Context, token, from, protocol string) (*Identity, error) {
 	if user, ok := api.UserOfKey(token); ok {
 		return l.key(ctx, user, token, from, protocol)
+	}
+	// Neither of these is a guess, and rejecting it says nothing about any secret, so there is no delay.
+	switch end := Peek(token).Expiry; {
+	case token == "":
+		l.note("", hostOf(from), protocol, errNotLoggedIn)
+		return nil, errNotLoggedIn
+	case end > 0 && end <= float64(time.Now().Unix()):
+		l.note("", hostOf(from), protocol, errExpired)
+		return nil, errExpired
 	}
 	one, err := l.token(ctx, token)
 	if err != nil { // only failures are delayed, because many clients may share a proxy's address
