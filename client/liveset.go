@@ -233,7 +233,7 @@ func (s *LiveSet) begin(ctx context.Context) (*wire.Conn, *api.LiveRequest, erro
 	for _, id := range added {
 		switch q := s.queries[id]; {
 		case q == nil:
-		case q.err != nil: // it came after takeInvalid
+		case q.err != nil, len(req.Add) == api.MaxItems: // it came after takeInvalid, or the request is full
 			s.added, req.WaitMillis = append(s.added, id), 0
 		default:
 			q.request.Time = uint64(s.time)

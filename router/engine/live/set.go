@@ -134,9 +134,6 @@ func (s *set) require(ctx context.Context, at uint64) *api.Error {
 
 // add subscribes to queries. Their results are not older than now; if that is 0, than the present.
 func (s *set) add(ctx context.Context, queries []api.LiveQuery, now hlc.Timestamp) *api.Error {
-	if len(s.subscriptions)+len(queries) > maxQueries {
-		return api.Refuse(api.CodeTooManyItems, "a live set has at most %d queries", maxQueries)
-	}
 	for i := range queries {
 		q := &queries[i]
 		if s.subscriptions[q.ID] != nil {
@@ -146,6 +143,9 @@ func (s *set) add(ctx context.Context, queries []api.LiveQuery, now hlc.Timestam
 		var e *api.Error
 		if sub.find, e = normalize(&q.Find); e == nil {
 			e = cmp.Or(checkValues(sub.find), s.require(ctx, q.Time))
+		}
+		if e == nil && len(s.subscriptions) >= maxQueries {
+			e = api.Refuse(api.CodeTooManyItems, "a live set has at most %d queries", maxQueries)
 		}
 		if e == nil {
 			e = s.bind(ctx, sub, &now)
