@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"sync/atomic"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/trace"
@@ -99,6 +100,9 @@ type frameReader struct {
 	stranger func() bool
 	// reserve is called with the length of a body before that is read, and may wait; nil: nobody counts.
 	reserve func(bytes int)
+	// slow is called every signEvery while the bytes of one frame keep arriving; may be nil.
+	slow   func()
+	slowAt time.Time // of the next call; zero: the frame has not waited yet
 
 	buf        []byte
 	start, end int // unread bytes in buf
@@ -113,6 +117,7 @@ const maxStrange = 32 << 10
 
 // next is the next frame. io.EOF is a clean end, between frames.
 func (r *frameReader) next(f *Frame) error {
+	r.slowAt = time.Time{}
 	if err := r.fill(FrameOverhead, false); err != nil {
 		return err
 	}
@@ -176,8 +181,7 @@ func (r *frameReader) fill(n int, inside bool) error {
 		}
 		r.partial.Store(inside || r.end > r.start)
 		room := len(r.buf) - r.end
-		got, err := r.src.Read(r.buf[r.end:])
-		r.received.Add(uint64(got))
+		got, err := r.read(r.buf[r.end:])
 		r.end += got
 		if got == room && len(r.buf) < maxReadBuffer {
 			// The peer sends more than fits: read more at once from now on.
@@ -221,8 +225,7 @@ func (r *frameReader) body(n int) ([]byte, error) {
 			copy(grown, body)
 			body = grown
 		}
-		got, err := r.src.Read(body[have:])
-		r.received.Add(uint64(got))
+		got, err := r.read(body[have:])
 		have += got
 		if err != nil && have < n {
 			return nil, cut(err)
@@ -230,6 +233,23 @@ func (r *frameReader) body(n int) ([]byte, error) {
 	}
 	r.partial.Store(false)
 	return body, nil
+}
+
+// read reads from the source, and reports the progress.
+func (r *frameReader) read(p []byte) (int, error) {
+	n, err := r.src.Read(p)
+	r.received.Add(uint64(n))
+	if r.slow == nil || !r.partial.Load() {
+		return n, err
+	}
+	now := time.Now()
+	if now.After(r.slowAt) {
+		if !r.slowAt.IsZero() {
+			r.slow()
+		}
+		r.slowAt = now.Add(signEvery)
+	}
+	return n, err
 }
 
 // cut is err for a stream that ends inside a frame.

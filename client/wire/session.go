@@ -130,6 +130,7 @@ func (ss *session) read() error {
 	}
 	if !ss.info.Peer {
 		ss.in.reserve = ss.reserve
+		ss.in.slow = ss.sendSign
 	}
 	defer ss.unreserve()
 	ss.greeted.Store(true)

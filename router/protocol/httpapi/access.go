@@ -41,6 +41,10 @@ func (c *call) checkOrigin() error {
 	}
 	origin, allowed := c.r.Header.Get("Origin"), c.server.o.Origins
 	if origin == "" || !slices.Contains(allowed, origin) && !slices.Contains(allowed, "*") {
+		if c.r.Method == http.MethodGet && c.r.URL.Path == Prefix+"native" {
+			// A browser hides why a WebSocket failed, so the SDK fetches this denial.
+			c.w.Header().Set("Access-Control-Allow-Origin", "*")
+		}
 		return api.Refuse(api.CodeNotAllowed, "cross-origin request denied (allow the page's origin with --http-origins)")
 	}
 	c.crossOrigin = true

@@ -8,6 +8,7 @@ import (
 	"mime"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -83,6 +84,28 @@ type abruptSocket struct {
 }
 
 func (s abruptSocket) Close() error { return s.ws.CloseNow() }
+
+// A WebSocket's Read fills its whole buffer, and a browser delivers only whole messages. Large frames pass in
+// pieces, so that both sides can tell a slow network from a silent peer.
+const (
+	socketReadBytes    = 8 << 10
+	socketMessageBytes = 32 << 10
+)
+
+func (s abruptSocket) Read(p []byte) (int, error) {
+	return s.Conn.Read(p[:min(len(p), socketReadBytes)])
+}
+
+func (s abruptSocket) Write(p []byte) (written int, err error) {
+	for piece := range slices.Chunk(p, socketMessageBytes) {
+		n, err := s.Conn.Write(piece)
+		written += n
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
 
 func serveNativeSocket(ctx context.Context, c *call, _ *struct{}) error {
 	ws, err := c.upgrade()
