@@ -39,6 +39,24 @@ func TestAwkwardSchema(t *testing.T) {
 	}
 }
 
+func TestTypesOfTheSDKs(t *testing.T) {
+	schema, _ := doc.Form2.FromJSON([]byte(`{"required":["a","b","c","d"],"properties":{"a":{"bsonType":"decimal"},
+		"b":{"bsonType":"long"},"c":{"bsonType":"int"},"d":{"bsonType":"double"},"e":{"bsonType":"objectId"},
+		"f":{"bsonType":"binData"},"g":{"bsonType":"date"},"h":{}}}`))
+	for language, want := range map[string]string{
+		"go":         "B doc.Long `json:\"b\"` C int64",
+		"typescript": "a: Decimal; b: number | bigint; c: number; d: number | Double;",
+		"python":     "a: Decimal b: int",
+		"rust":       "pub a: impossibledb::Decimal, pub b: impossibledb::Long, pub c: i64,",
+	} {
+		source, err := Generate(schema, language, Options{SDK: true})
+		got := strings.Join(strings.Fields(string(source)), " ")
+		if !strings.Contains(got, want) || strings.Contains(got, "bson") || strings.Contains(got, "mongodb") {
+			t.Errorf("%s: %s, %v", language, source, err)
+		}
+	}
+}
+
 func TestMongoValidator(t *testing.T) {
 	got, err := generate(`{"$and":[{"age":{"$gt":0}},{"$jsonSchema":{"required":["age"],"properties":{"age":{"bsonType":"int"}}}}]}`, "typescript")
 	if err != nil || !strings.Contains(got, "export interface Document {\n  age: number;\n}") {

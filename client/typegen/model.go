@@ -46,6 +46,7 @@ var kindsByName = map[string]kind{
 type valueType struct {
 	kind     kind
 	nullable bool
+	exact    bool         // the number is a "long" or a "double", which an SDK must not write as an int
 	element  *valueType   // of arrayKind and mapKind
 	named    *declaration // of namedKind
 	options  []valueType  // of unionKind: at least two, and none is nullable
@@ -89,11 +90,11 @@ type model struct {
 	err          error
 }
 
-func newModel(schema doc.Raw, name string) (*model, error) {
+func newModel(schema doc.Raw, name, reserved string) (*model, error) {
 	if schema.Kind() != doc.KindMap {
 		return nil, errors.New("the schema is not an object")
 	}
-	m := &model{root: schema, declared: map[*byte]*declaration{}, active: map[*byte]bool{}, names: newNames(reservedTypes)}
+	m := &model{root: schema, declared: map[*byte]*declaration{}, active: map[*byte]bool{}, names: newNames(reserved)}
 	var parts []part
 	for _, s := range validatorSchemas(schema) {
 		parts = m.flatten(parts, part{Raw: s})
@@ -233,7 +234,7 @@ func (m *model) typeOf(schema doc.Raw, hint string) valueType {
 		}
 	}
 	for _, name := range typeNames {
-		t := valueType{kind: kindsByName[name]}
+		t := valueType{kind: kindsByName[name], exact: name == "long" || name == "double"}
 		switch {
 		case name == "null":
 			t = valueType{kind: unionKind, nullable: true}

@@ -64,6 +64,7 @@ Examples:
 			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`: read the schema from a file; - is standard input"},
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the document's type", DefaultText: "from the collection or the file"},
 			&cli.StringFlag{Name: "package", Usage: "`NAME` of the Go package", DefaultText: "model"},
+			&cli.BoolFlag{Name: "sdk", Usage: "use the value types of idb's SDKs instead of MongoDB's drivers"},
 		),
 		Action: a.schemaTypes,
 	}
@@ -71,7 +72,8 @@ Examples:
 
 func (a *app) schemaTypes(c *cli.Context) error {
 	generate := func(schema doc.Raw, name string) error {
-		source, err := typegen.Generate(schema, c.String("language"), typegen.Options{Name: cmp.Or(c.String("name"), name), Package: c.String("package")})
+		o := typegen.Options{Name: cmp.Or(c.String("name"), name), Package: c.String("package"), SDK: c.Bool("sdk")}
+		source, err := typegen.Generate(schema, c.String("language"), o)
 		if err != nil {
 			return exit.Refusedf("%w", err)
 		}
