@@ -34,8 +34,13 @@ import (
 // A pipeline that ends with $out or $merge gives no results, and runs when the iteration begins.
 // It writes each result once, also if a node is lost meanwhile.
 func (c *Collection) Aggregate(ctx context.Context, pipeline any, opts ...ReadOption) iter.Seq2[Raw, error] {
+	return pipelineResults(func() ([]Raw, error) { return c.aggregate(ctx, pipeline, opts) })
+}
+
+// pipelineResults runs a pipeline when the iteration begins, and yields the elements of its pages.
+func pipelineResults(run func() ([]Raw, error)) iter.Seq2[Raw, error] {
 	return func(yield func(Raw, error) bool) {
-		pages, err := c.aggregate(ctx, pipeline, opts)
+		pages, err := run()
 		if err != nil {
 			yield(nil, err)
 			return
@@ -67,8 +72,8 @@ func Aggregate[T any](ctx context.Context, c *Collection, pipeline any, opts ...
 	}
 }
 
-func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOption) ([]Raw, error) {
-	r := readingOf(opts)
+// aggregation encodes a pipeline with its options.
+func (c *Collection) aggregation(pipeline any, r *reading) (*aggregation, error) {
 	x := &aggregation{req: api.AggregateRequest{Collection: c.name, Foreign: r.foreign, AtTime: r.atTime, Explain: r.indexes.stages != nil}}
 	for _, part := range []struct {
 		name string
@@ -86,6 +91,15 @@ func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOpt
 		*part.to = raw
 	}
 	x.req.MaxCost, x.req.PlanOnly = uint64(r.indexes.maxCost.Microseconds()), r.indexes.planOnly && x.req.Explain
+	return x, nil
+}
+
+func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOption) ([]Raw, error) {
+	r := readingOf(opts)
+	x, err := c.aggregation(pipeline, &r)
+	if err != nil {
+		return nil, err
+	}
 	mode := route.Read
 	if x.req.Job = r.job; r.noWrites || x.req.PlanOnly {
 		x.req.Job = "" // the server runs a pipeline that writes only as a job
@@ -128,7 +142,8 @@ type aggregation struct {
 	req   api.AggregateRequest
 	pages []Raw
 
-	stages []StageRun
+	stages  []StageRun
+	missing []string
 }
 
 func (x *aggregation) Place(*route.View) (uint32, bool) { return 0, false }
@@ -144,6 +159,7 @@ func (x *aggregation) Part(body []byte) error {
 	}
 	x.pages = append(x.pages, append(Raw(nil), page.Results...))
 	x.stages = page.Stages
+	x.missing = page.Missing
 	return nil
 }
 

@@ -87,6 +87,9 @@ func (b *backend) Scan(ctx context.Context, req api.ScanRequest) iter.Seq2[api.D
 }
 
 func (b *backend) Find(ctx context.Context, req *api.FindRequest) (api.FindPage, error) {
+	if req.Want == wantOwnWrites {
+		return b.ownWrites(ctx, req)
+	}
 	x := finding{req: *req}
 	err := b.do(ctx, api.KindFind, route.Read, &x)
 	x.last.Docs = x.docs

@@ -24,6 +24,8 @@ type AggregatePage struct {
 	Results []byte     `wire:"shared"` // an array in canonical bytes
 	Time    uint64     // the instant that collections were read at; 0: none was read. Of the last page
 	Stages  []StageRun `wire:"items"`
+	// Missing are the collections that SessionAggregateRequest.Sources lacks. The pipeline has not run then.
+	Missing []string `wire:"optional"`
 }
 
 // StageRun is what a stage of a pipeline took. Stages stand in the order in which documents

@@ -126,6 +126,7 @@ var kindNames = [256]string{
 	KindLinkDigests:      "link_digests",
 	KindPlugins:          "plugins",
 	KindCall:             "call",
+	KindSessionAggregate: "session_aggregate",
 }
 
 var codeNames = map[Code]string{
@@ -607,12 +608,24 @@ func (m *AccessState) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *AggregatePage) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 3)
+	n := 3
+	switch {
+	case len(m.Missing) != 0:
+		n = 4
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendBytes(dst, m.Results)
 	dst = msgp.AppendUint64(dst, m.Time)
 	dst = appendArray(dst, len(m.Stages))
 	for i := range m.Stages {
 		dst = m.Stages[i].AppendTo(dst)
+	}
+	if n == 3 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Missing))
+	for i := range m.Missing {
+		dst = msgp.AppendString(dst, m.Missing[i])
 	}
 	return dst
 }
@@ -630,6 +643,12 @@ func (m *AggregatePage) decode(r *reader) {
 	if list := openList(r, &m.Stages, nil, "stages", MaxItems); m.Stages != nil {
 		for i := range m.Stages {
 			m.Stages[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Missing, nil, "missing", maxListed); m.Missing != nil {
+		for i := range m.Missing {
+			m.Missing[i] = strings.Clone(r.string())
 		}
 		r.close(list)
 	}
@@ -3450,13 +3469,22 @@ func (m *GroupStatus) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeM
 
 // AppendTo appends the encoding.
 func (m *Hello) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 6)
+	n := 6
+	switch {
+	case m.DevPort != 0:
+		n = 7
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Magic)
 	dst = msgp.AppendUint64(dst, uint64(m.MinVersion))
 	dst = msgp.AppendUint64(dst, uint64(m.MaxVersion))
 	dst = msgp.AppendString(dst, m.Client)
 	dst = msgp.AppendString(dst, m.ClusterID)
 	dst = msgp.AppendBool(dst, m.Signs)
+	if n == 6 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.DevPort))
 	return dst
 }
 
@@ -3474,6 +3502,7 @@ func (m *Hello) decode(r *reader) {
 	m.Client = strings.Clone(r.string())
 	m.ClusterID = strings.Clone(r.string())
 	m.Signs = r.bool()
+	m.DevPort = r.uint32()
 	r.close(outer)
 }
 
@@ -3487,7 +3516,12 @@ func (m *Hello) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack
 
 // AppendTo appends the encoding.
 func (m *HelloReply) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 10)
+	n := 10
+	switch {
+	case m.DevPort != 0:
+		n = 11
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendUint64(dst, uint64(m.Version))
 	dst = msgp.AppendString(dst, m.Server)
 	dst = msgp.AppendString(dst, m.NodeID)
@@ -3498,6 +3532,10 @@ func (m *HelloReply) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendUint64(dst, uint64(m.MaxInFlight))
 	dst = msgp.AppendUint64(dst, m.TopologyEpoch)
 	dst = msgp.AppendBool(dst, m.Traces)
+	if n == 10 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.DevPort))
 	return dst
 }
 
@@ -3519,6 +3557,7 @@ func (m *HelloReply) decode(r *reader) {
 	m.MaxInFlight = r.uint32()
 	m.TopologyEpoch = r.uint64()
 	m.Traces = r.bool()
+	m.DevPort = r.uint32()
 	r.close(outer)
 }
 
@@ -6314,6 +6353,35 @@ func (m *ParkedChange) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *PipelineSource) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendArray(dst, len(m.Own))
+	for i := range m.Own {
+		dst = m.Own[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *PipelineSource) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PipelineSource) decode(r *reader) {
+	outer := r.open()
+	m.Collection = strings.Clone(r.string())
+	if list := openList(r, &m.Own, nil, "own", MaxTxItems); m.Own != nil {
+		for i := range m.Own {
+			m.Own[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *PlanOther) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 4)
 	dst = msgp.AppendString(dst, m.Index)
@@ -8242,6 +8310,37 @@ func (m *ScanRequest) decode(r *reader) {
 	m.Reader = strings.Clone(r.string())
 	m.AnyOrder = r.bool()
 	m.Dropped = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *SessionAggregateRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = m.Transaction.AppendTo(dst)
+	dst = m.Query.AppendTo(dst)
+	dst = appendArray(dst, len(m.Sources))
+	for i := range m.Sources {
+		dst = m.Sources[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *SessionAggregateRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SessionAggregateRequest) decode(r *reader) {
+	outer := r.open()
+	m.Transaction.decode(r)
+	m.Query.decode(r)
+	if list := openList(r, &m.Sources, nil, "sources", maxListed); m.Sources != nil {
+		for i := range m.Sources {
+			m.Sources[i].decode(r)
+		}
+		r.close(list)
+	}
 	r.close(outer)
 }
 

@@ -161,7 +161,7 @@ func (k Kind) Mutates() bool {
 		KindChanges, KindHold, KindWatch, KindLive, KindLiveInterrupt, KindIndexes, KindDescribe, KindQueries, KindRunning, KindJobs, KindLogin, KindAudit, KindReport,
 		KindReadEvents, KindViews, KindIndexAdvice, KindPull, KindLinkVerify, KindLinkDigests, KindEncryption,
 		KindInsights, KindMetricHistory,
-		KindPlanSteps, KindSessionBegin, KindSessionGet, KindSessionQuery, KindSessionRollback:
+		KindPlanSteps, KindSessionBegin, KindSessionGet, KindSessionQuery, KindSessionAggregate, KindSessionRollback:
 		return false
 	}
 	return true

@@ -33,10 +33,12 @@ type Hello struct {
 	Client     string // name and version of the client, for logs
 	ClusterID  string // expected cluster; empty: any
 	Signs      bool   // the client takes answers to SignOfLife, for which it did not ask
+	// DevPort is that of the expected cluster's HelloReply, if the client also accepts its replacement.
+	DevPort uint32 `wire:"optional"`
 }
 
 // SignOfLife is the request ID of answers to Ping that a server sends unasked while it holds back the
-// requests of a connection: a ping would wait behind them.
+// requests of a connection, or receives one slowly: a ping would wait behind them.
 const SignOfLife = 1<<17 - 1
 
 // HelloReply accepts it.
@@ -51,6 +53,8 @@ type HelloReply struct {
 	MaxInFlight   uint32
 	TopologyEpoch uint64
 	Traces        bool // frames of requests may carry a trace context
+	// DevPort is the port of an idb dev with temporary data, which a restart replaces with a new cluster; else 0.
+	DevPort uint32 `wire:"optional"`
 }
 
 // RequestID names one write for ever: a retry under the same ID has the effect

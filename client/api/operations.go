@@ -42,6 +42,7 @@ var needs = [256]Need{
 	KindPlanSteps:        {0, OfUsers}, // it reads documents as a find does
 	KindSessionBegin:     {0, OfUsers}, // what a transaction reads and writes is checked as Get, Find and Commit
 	KindSessionGet:       {0, OfUsers},
+	KindSessionAggregate: {0, OfUsers},
 	KindSessionQuery:     {0, OfUsers},
 	KindSessionWrite:     {0, OfUsers},
 	KindSessionCommit:    {0, OfUsers},

@@ -9,11 +9,14 @@ const (
 	KindSessionWrite    Kind = 59 // SessionWriteRequest → SessionWriteReply
 	KindSessionCommit   Kind = 62 // SessionEndRequest → CommitReply
 	KindSessionRollback Kind = 63 // SessionEndRequest → empty
+
+	KindSessionAggregate Kind = 139 // SessionAggregateRequest → stream of AggregatePage
 )
 
 // Session reports whether the kind is one of the session messages.
 func (k Kind) Session() bool {
-	return k >= KindSessionBegin && k <= KindSessionWrite || k == KindSessionCommit || k == KindSessionRollback
+	return k >= KindSessionBegin && k <= KindSessionWrite || k == KindSessionCommit || k == KindSessionRollback ||
+		k == KindSessionAggregate
 }
 
 // SessionBeginRequest begins a transaction that belongs to the connection and its user.
@@ -46,6 +49,21 @@ type SessionGetRequest struct {
 type SessionQueryRequest struct {
 	Transaction RequestID
 	Query       FindRequest
+}
+
+// SessionAggregateRequest runs a pipeline in a transaction.
+type SessionAggregateRequest struct {
+	// Transaction is zero if the client keeps the transaction. Query.AtTime is then its read timestamp.
+	Transaction RequestID
+	Query       AggregateRequest // without Job
+	// Sources are the collections that such a client has in its read set as a whole.
+	Sources []PipelineSource
+}
+
+// PipelineSource is a collection with a transaction's writes to it.
+type PipelineSource struct {
+	Collection string
+	Own        []Document `wire:"txitems"` // as in FindRequest
 }
 
 // SessionWriteRequest writes by ID (Items) or by filter (Where), or appends events (Append). An error ends the transaction.

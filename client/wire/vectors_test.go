@@ -165,6 +165,10 @@ var messageTable = []struct {
 	{"session begin", "the second attempt of a transaction", &api.SessionBeginRequest{TimeoutMillis: 5000, Retry: &api.SessionBeginReply{Transaction: requestID(1), ID: requestID(2), Born: 1, Attempt: 1}}},
 	{"session begin reply", "", &api.SessionBeginReply{Transaction: requestID(3), ID: requestID(4), Born: 1, Attempt: 2}},
 	{"session get", "with a lock", &api.SessionGetRequest{Transaction: requestID(3), Collection: "cities", ID: "DE/1", ForUpdate: true}},
+	{"session aggregate", "", &api.SessionAggregateRequest{
+		Query:   api.AggregateRequest{Collection: "cities", Pipeline: []byte{0x90}, AtTime: 7},
+		Sources: []api.PipelineSource{{Collection: "cities", Own: []api.Document{{ID: "bonn"}}}},
+	}},
 	{"session query", "", &api.SessionQueryRequest{Transaction: requestID(3), Query: api.FindRequest{Collection: "cities", Filter: berlin()}}},
 	{"session write by ID", "", &api.SessionWriteRequest{Transaction: requestID(3), Collection: "cities", Items: []api.WriteItem{{Op: api.OpPut, ID: "DE/1", Body: berlin()}}}},
 	{"session write by filter", "outside a transaction; returns the new document", &api.SessionWriteRequest{Collection: "cities", Where: &api.WriteWhere{Query: api.FindRequest{Filter: berlin(), Update: grow()}, Return: 2}}},

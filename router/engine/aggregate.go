@@ -26,8 +26,15 @@ const (
 
 // Aggregate runs a pipeline. Parts but the last go to send; the last is returned.
 func (s *Session) Aggregate(ctx context.Context, req *api.AggregateRequest, send router.Send) (*api.AggregatePage, *api.Error) {
+	return s.aggregate(ctx, req, new(Query), send)
+}
+
+// aggregate is Aggregate with a query that may belong to a transaction.
+func (s *Session) aggregate(
+	ctx context.Context, req *api.AggregateRequest, q *Query, send router.Send,
+) (*api.AggregatePage, *api.Error) {
 	return run(ctx, s, api.KindAggregate, req, func(ctx context.Context, req *api.AggregateRequest) (*api.AggregatePage, *api.Error) {
-		q := &Query{Pipeline: req.Pipeline}
+		q.Pipeline = req.Pipeline
 		q.Collection, q.Let, q.Collation, q.Foreign, q.AtTime, q.Explain = req.Collection, req.Let, req.Collation, req.Foreign, req.AtTime, req.Explain
 		q.MaxCost, q.PlanOnly = req.MaxCost, req.PlanOnly
 		last := &api.AggregatePage{Results: pipeline.Array(nil)}
@@ -48,6 +55,12 @@ func (s *Session) Aggregate(ctx context.Context, req *api.AggregateRequest, send
 			}
 			cur.owner = s.caller
 			defer cur.Close()
+			if r, ok := q.reader.(*clientTxReader); ok {
+				last.Missing = r.missing(cur.Reads())
+			}
+			if len(last.Missing) > 0 {
+				return nil
+			}
 			page := func(part []api.Document) *api.AggregatePage { return &api.AggregatePage{Results: bodies(part)} }
 			admit := func(part []api.Document) (err error) { // a stage may have made a document large
 				for i := 0; i < len(part) && err == nil; i++ {

@@ -78,6 +78,7 @@ func (r *Engine) coreOperations() []Operation {
 		unary(api.KindSessionBegin, Ordinary, (*Session).SessionBegin),
 		unary(api.KindSessionGet, Ordinary, (*Session).SessionGet),
 		streaming(api.KindSessionQuery, Ordinary, (*Session).SessionQuery),
+		streaming(api.KindSessionAggregate, Ordinary, (*Session).SessionAggregate),
 		unary(api.KindSessionWrite, Ordinary, (*Session).SessionWrite),
 		unary(api.KindSessionCommit, Unlimited, (*Session).SessionCommit),
 		noResult(api.KindSessionRollback, (*Session).SessionRollback),

@@ -41,6 +41,7 @@ type heldTx struct {
 	turn  chan struct{} // full while a request uses the transaction; guards the fields below
 	ended bool
 	bytes int64
+	views txViews
 	token []byte // nil: nothing was written
 }
 
@@ -82,6 +83,7 @@ func (s *Session) hold(o session.Options, idle time.Duration) (_ *heldTx, e *api
 	}
 	t := &heldTx{s: s, idle: idle, deadline: time.Now().Add(o.Timeout), uncount: uncount, turn: make(chan struct{}, 1)}
 	t.tx = session.Begin(&backend{s: s, held: t}, o)
+	t.views = txViews{s: s, before: s.e.Opts.Placement.View()}
 	t.turn <- struct{}{}
 	t.expiry = time.AfterFunc(maxHeldTime, t.expire)
 	set.byID[o.ID] = t

@@ -37,7 +37,8 @@ type Query struct {
 	// Name returns the collection that a stage names, for a protocol with databases. Nil means db.name.
 	Name func(db, name string) (string, error)
 
-	interactive *Interactive // that Tx belongs to; may be nil
+	view   func(context.Context, string) (*api.View, error) // Session.View in the transaction; may be nil
+	reader pipeline.Reader                                  // reads in a transaction, in place of Tx; may be nil
 }
 
 // Cursor returns the results of a Query: whole documents, or one integer for a count, or one array for a
@@ -108,7 +109,10 @@ func (c *Cursor) start(ctx context.Context, q *Query) error {
 		c.query.Now = cmp.Or(hlc.Timestamp(q.AtTime), s.e.Opts.Clock.Now()).Time()
 	}
 	c.snapshot = pipeline.Snapshot{Reader: &sessionReader{backend{s: s}}, At: q.AtTime, Now: c.query.Now, Once: true, Run: q.Run}
-	if c.snapshot.InTransaction = q.Tx != nil; q.Tx != nil {
+	c.snapshot.InTransaction = q.Tx != nil || q.reader != nil
+	if q.reader != nil {
+		c.snapshot.Reader = q.reader
+	} else if q.Tx != nil {
 		c.snapshot.Reader = txReader{q.Tx}
 	}
 	c.query.Within = q.Run.ID()
@@ -156,7 +160,7 @@ func (c *Cursor) openPipeline(ctx context.Context) error {
 	q := &c.query
 	env := c.env(ctx, q.Foreign, q.Name)
 	// A transaction can write between two batches of its cursor, and a view can have random results.
-	env.IsRepeatable = func(collection string) bool { return q.Tx == nil && c.views[collection] == nil }
+	env.IsRepeatable = func(collection string) bool { return !c.snapshot.InTransaction && c.views[collection] == nil }
 	if q.Explain {
 		c.trace = &pipeline.Trace{}
 		env.Trace = c.trace
@@ -179,7 +183,8 @@ func (c *Cursor) openPipeline(ctx context.Context) error {
 	}
 	c.writes = p.Writes()
 	c.snapshot.Wide = c.named > 1 || c.named == 1 && !c.writes // the target is not read at the snapshot
-	if c.snapshot.Wide && !c.writes && !q.Explain && q.Tx == nil && q.AtTime == 0 && q.Level == api.LevelStrict {
+	readsNow := !c.snapshot.InTransaction && q.AtTime == 0 && q.Level == api.LevelStrict
+	if c.snapshot.Wide && !c.writes && !q.Explain && readsNow {
 		c.Source = p.OpenOptimistic(&c.snapshot)
 	} else {
 		c.Source = p.Open()

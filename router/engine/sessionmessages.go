@@ -330,6 +330,11 @@ func (s *Session) SessionCommit(ctx context.Context, req *api.SessionEndRequest)
 	if !bytes.Equal(req.Token, t.token) { // without it the client could not learn the outcome
 		return nil, api.Refuse(api.CodeBadRequest, "the commit lacks the token of the transaction's last write")
 	}
+	if err := t.views.validate(ctx); err != nil {
+		t.end(ctx)
+		return nil, s.toError(err)
+	}
+	clear(t.views.bound) // a repeated commit must report the outcome of this one
 	reply, err := t.tx.Commit(ctx)
 	if e = s.toError(err); e == nil || !e.Code.Unknown() {
 		t.end(ctx)

@@ -24,11 +24,15 @@ func errRebound(name string) *api.Error {
 }
 
 // Include makes a query read in the transaction.
-func (t *Interactive) Include(q *Query) { q.Tx, q.interactive = t.tx, t }
+func (t *Interactive) Include(q *Query) { q.Tx, q.view = t.tx, t.View }
 
 // View is Session.View in the transaction.
 func (t *Interactive) View(ctx context.Context, name string) (*api.View, error) {
-	x := &t.views
+	return t.views.bind(ctx, name)
+}
+
+// bind returns the transaction's definition of a view, or nil if the name is not that of a view.
+func (x *txViews) bind(ctx context.Context, name string) (*api.View, error) {
 	if v := x.bound[name]; v != nil {
 		return v, nil
 	}

@@ -36,8 +36,8 @@ func (s *Session) IsView(ctx context.Context, name string) (bool, error) {
 
 // view returns the definition of a view for the cursor's query, or nil.
 func (c *Cursor) view(ctx context.Context, name string) (*api.View, error) {
-	if t := c.query.interactive; t != nil {
-		return t.View(ctx, name)
+	if c.query.view != nil {
+		return c.query.view(ctx, name)
 	}
 	return c.session.View(ctx, name)
 }

@@ -12,7 +12,8 @@ func init() { sdks["../python/src/impossibledb/_messages_gen.py"] = (*schema).py
 // pythonKinds are the requests that the Python SDK sends.
 var pythonKinds = strings.Fields(`hello ping cancel login topology collection write get history find aggregate
 	create_collection alter describe indexes watch hold live live_interrupt read_events
-	session_begin session_get session_query session_write session_commit session_rollback call`)
+	session_begin session_get session_query session_write session_commit session_rollback call
+	session_aggregate`)
 
 // pythonReserved are keywords, and the names of types that a field would hide.
 var pythonReserved = strings.Fields("as class from global in is return with bool bytes int list str")

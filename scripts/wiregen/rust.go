@@ -13,7 +13,8 @@ func init() { sdks["../rust/src/net/messages_gen.rs"] = (*schema).rust }
 var rustKinds = strings.Fields(`hello ping cancel login topology write get history find aggregate watch
 	live live_interrupt read_events collection create_collection drop_collection describe alter
 	create_index change_index indexes
-	session_begin session_get session_query session_write session_commit session_rollback call`)
+	session_begin session_get session_query session_write session_commit session_rollback call
+	session_aggregate`)
 
 var rustScalars = map[string]string{
 	"bool": "bool", "uint8": "u8", "uint16": "u16", "uint32": "u32", "uint64": "u64", "int64": "i64",

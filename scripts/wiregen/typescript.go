@@ -13,7 +13,8 @@ func init() { sdks["../typescript/src/messages_gen.ts"] = (*schema).typescript }
 // typescriptKinds are the requests that the TypeScript SDK sends.
 var typescriptKinds = strings.Fields(`hello ping cancel login topology write get history find aggregate watch
 	collection create_collection drop_collection describe alter create_index change_index indexes live live_interrupt
-	read_events session_begin session_get session_query session_write session_commit session_rollback call`)
+	read_events session_begin session_get session_query session_write session_commit session_rollback call
+	session_aggregate`)
 
 var typescriptTypes = map[string]string{
 	"bool": "boolean", "string": "string", "id": "string | Uint8Array", "bytes": "Uint8Array", "document": "Uint8Array | null",

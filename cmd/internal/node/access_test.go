@@ -107,6 +107,7 @@ var decisions = map[api.Kind]struct {
 	api.KindUniqueValues:     {&api.UniqueValuesRequest{Collection: "secret"}, "write"},
 	api.KindSessionBegin:     {&api.SessionBeginRequest{}, anyUser},
 	api.KindSessionGet:       {&api.SessionGetRequest{Collection: "secret", ID: "a"}, "read"},
+	api.KindSessionAggregate: {&api.SessionAggregateRequest{}, anyUser},
 	api.KindSessionQuery:     {&api.SessionQueryRequest{}, anyUser},                                                                                                    // in a transaction: TestSessionMessages
 	api.KindSessionWrite:     {&api.SessionWriteRequest{Collection: "secret", Where: &api.WriteWhere{Query: api.FindRequest{Prefix: "absent"}, Delete: true}}, "read"}, // and write, if a document matches
 	api.KindSessionCommit:    {&api.SessionEndRequest{}, anyUser},

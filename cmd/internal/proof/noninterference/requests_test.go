@@ -411,5 +411,10 @@ func (x *trial) sessionTransaction() {
 	}
 	query := api.FindRequest{Collection: x.name, Filter: x.raw(x.filter()), Sort: x.raw(x.sort()), Fields: x.raw(x.projection()), Limit: 4}
 	send[api.FindPage](x, api.KindSessionQuery, &api.SessionQueryRequest{Transaction: tx, Query: query})
+	stages := x.raw(`[{"$sort":{"_id":1}},{"$project":{"_createdAt":0,"_updatedAt":0}}]`)
+	pipeline := api.AggregateRequest{Collection: x.name, Pipeline: stages}
+	send[api.AggregatePage](x, api.KindSessionAggregate, &api.SessionAggregateRequest{Transaction: tx, Query: pipeline})
+	kept := &api.SessionAggregateRequest{Query: pipeline, Sources: []api.PipelineSource{{Collection: x.name}}}
+	send[api.AggregatePage](x, api.KindSessionAggregate, kept)
 	send[api.CommitReply](x, api.KindSessionCommit, &api.SessionEndRequest{Transaction: tx, Token: written.Token})
 }
