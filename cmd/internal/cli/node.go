@@ -175,6 +175,7 @@ func (a *app) dev(c *cli.Context) (err error) {
 	s.RecentLog = recent.Bytes
 	cfg := node.DevConfig{Dir: dir, Nodes: nodes, Port: port, Node: s.Config, Secure: c.Bool("secure")}
 	cfg.Shards, cfg.AutoGroups = c.Int("shards"), !c.IsSet("shards")
+	cfg.Temporary = s.DataDir == ""
 	if regions != nil {
 		cfg.Nodes = c.Int("nodes") // each region's directory has its own number
 		return a.runDevRegions(c, regions, cfg, log, kept)

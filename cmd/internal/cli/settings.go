@@ -195,7 +195,10 @@ func variableName(key string) string {
 var clientVariables = []string{"IDB_TLS_CA", "IDB_TLS_CERT", "IDB_TLS_KEY"}
 
 // Variables that are known and are no settings of a node.
-var otherVariables = []string{"IDB_ADDR", "IDB_TIMEOUT", "IDB_CONFIG", "IDB_USER", "IDB_PASSWORD_FILE", "IDB_TOKEN_FILE", "IDB_FROM_PASSWORD", "IDB_FROM_PASSWORD_FILE"}
+var otherVariables = []string{
+	"IDB_ADDR", "IDB_TIMEOUT", "IDB_CONFIG", "IDB_USER", "IDB_PASSWORD_FILE", "IDB_TOKEN_FILE", "IDB_FROM_PASSWORD",
+	"IDB_FROM_PASSWORD_FILE", "IDB_URL",
+}
 
 // What an orchestrator sets for services whose names start with "idb", and
 // what tests set for themselves.

@@ -127,6 +127,8 @@ type Config struct {
 	plainDial certs.Dialer
 	// otherPorts is the advice when a port is in use; empty: the port's flag.
 	otherPorts string
+	// devPort is api.HelloReply.DevPort.
+	devPort uint32
 	// placementsLeft counts the nodes of this process whose placement replica has not started. The last one
 	// asks for votes at once, instead of after an election timeout. Nil: the other nodes are elsewhere.
 	placementsLeft *atomic.Int32

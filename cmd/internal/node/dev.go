@@ -41,6 +41,8 @@ type DevConfig struct {
 	Node Config
 	// Secure encrypts connections and makes a user admin. Dev.URL has what clients need.
 	Secure bool
+	// Temporary says that Dir is deleted on exit. Clients then continue with the next such cluster on this Port.
+	Temporary bool
 
 	now func(node int) func() time.Time // a clock for each node; for tests
 }
@@ -109,6 +111,9 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 		if files, err = devFiles(cfg.Dir, cfg.Nodes); err != nil {
 			return nil, err
 		}
+	}
+	if cfg.Temporary {
+		cfg.Node.devPort = uint32(cfg.Port)
 	}
 	cfg.Node.placementsLeft = new(atomic.Int32)
 	cfg.Node.placementsLeft.Store(int32(cfg.Nodes))

@@ -474,7 +474,11 @@ func (n *Node) hello(info *wire.ConnInfo, h *api.Hello) (api.HelloReply, *api.Er
 	n.native.Accept(info, who.Client)
 	n.engine.Auth.Certified(who.Client, info.Remote)
 	id := n.clusterID()
-	if h.ClusterID != "" && id != "" && h.ClusterID != id {
+	replaces := h.DevPort != 0 && h.DevPort == n.cfg.devPort
+	if replaces && !n.places.View().Ready {
+		return api.HelloReply{}, api.Refuse(api.CodeUnavailable, "idb dev is starting (retry)")
+	}
+	if h.ClusterID != "" && id != "" && h.ClusterID != id && !replaces {
 		return api.HelloReply{}, &api.Error{Code: api.CodeWrongCluster, Message: fmt.Sprintf(
 			"node %s belongs to cluster %s, not %s (check the address)", n.self, id, h.ClusterID)}
 	}
@@ -488,6 +492,7 @@ func (n *Node) hello(info *wire.ConnInfo, h *api.Hello) (api.HelloReply, *api.Er
 		Now:           uint64(n.clock.Now()),
 		MaxDocument:   uint32(cmp.Or(n.cfg.MaxDocumentBytes, v.Level.Form().MaxBytes())),
 		TopologyEpoch: uint64(v.Epoch),
+		DevPort:       n.cfg.devPort,
 	}
 	if v.Epoch != 0 && v.Level < placement.Level2 { // a node that has just joined knows no map yet
 		reply.Version = 1 // documents of doc.Form2 are not stored yet
