@@ -9,11 +9,11 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
-	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/client/route"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -30,6 +30,8 @@ type DB struct {
 	sorts      sortWarnings
 	encrypted  bool
 	caFile     string
+	config     *config    // for AsUser
+	loginMu    sync.Mutex // orders Login and Logout
 }
 
 // Dial connects to a cluster: "idb://host:port,host:port/?timeout=10s", or the
@@ -48,21 +50,15 @@ func Dial(ctx context.Context, target string, opts ...Option) (*DB, error) {
 	for _, o := range opts {
 		o(&cfg)
 	}
-	switch {
-	case cfg.node != nil:
-		cfg.route.Login = cfg.node
-	case cfg.token != nil:
-		cfg.route.Login = func(ctx context.Context, c *wire.Conn) error { return login.Token(ctx, c, cfg.token) }
-	case cfg.user != "":
-		if cfg.password == nil {
-			return nil, fmt.Errorf("client: user %s has no password (set password_file, or use WithUser)", cfg.user)
-		}
-		password, err := cfg.password()
-		if err != nil {
-			return nil, err
-		}
-		cfg.route.Login = func(ctx context.Context, c *wire.Conn) error { return login.Do(ctx, c, cfg.user, password) }
+	cfg.route.Login, err = cfg.login()
+	if err != nil {
+		return nil, err
 	}
+	return cfg.dial(ctx)
+}
+
+func (cfg config) dial(ctx context.Context) (*DB, error) {
+	original := cfg
 	if cfg.encrypted {
 		store, err := certs.Open(cfg.certs)
 		if err != nil {
@@ -93,6 +89,7 @@ func Dial(ctx context.Context, target string, opts ...Option) (*DB, error) {
 		}
 	}
 	db := &DB{c: c, timeout: cfg.timeout, reader: cmp.Or(cfg.route.Name, "idb-go"), encrypted: cfg.encrypted, caFile: cfg.certs.CA}
+	db.config = &original
 	db.sorts.log = cfg.route.Logger
 	if host, err := os.Hostname(); err == nil {
 		db.reader += " on " + host

@@ -45,11 +45,12 @@ func Find[T any](ctx context.Context, c *Collection, filter any, opts ...ReadOpt
 	return decoding[T](c.Find(ctx, filter, append(slices.Clip(opts), Bare())...)) // a T has no more than is shown
 }
 
-// CountWhere is the number of documents that match a filter. Options: Prefix,
+// CountWhere is the number of documents that match a filter, up to a Limit. Options: Prefix,
 // Collation, AtTime, Snapshot, Stale, CostTo.
 func (c *Collection) CountWhere(ctx context.Context, filter any, opts ...ReadOption) (uint64, error) {
 	r := readingOf(opts)
 	q := c.query("count", filter, &r)
+	q.ask.Limit = r.limit
 	q.ask.Want, q.ask.NoCursor = api.WantCount, r.timeTo == nil // a small answer without a cursor has no time
 	page, err := q.once(ctx, &r)
 	if r.timeTo != nil {

@@ -39,6 +39,7 @@ type config struct {
 	password       func() (string, error)
 	node           func(context.Context, *wire.Conn) error // logs in a node
 	token          func(context.Context) (string, error)
+	tokenInURL     bool
 	encrypted      bool
 	certs          certs.Files
 }
@@ -149,13 +150,10 @@ func parse(target string) (config, error) {
 	cfg := config{timeout: DefaultTimeout, connectTimeout: DefaultConnectTimeout}
 	bad := func(format string, args ...any) (config, error) {
 		// Errors end up in logs. Options may be secrets, and a password may contain any separator, so
-		// no part of the text before the last @ is safe to repeat.
+		// no part of such an address is safe to repeat.
 		shown, problem := target, fmt.Sprintf(format, args...)
 		if at := strings.LastIndexByte(target, '@'); at >= 0 && hasPassword(target[:at]) {
-			shown, problem = "…"+target[at:], "a password does not belong in an address, where others can see it: use password_file"
-			if !strings.HasPrefix(target, "idb://") {
-				problem += ", and the scheme idb"
-			}
+			shown, problem = "…", "it is malformed: check its scheme and options, and percent-encode the password"
 		}
 		shown, _, _ = strings.Cut(shown, "?")
 		return cfg, fmt.Errorf("client: address %q: %s (want idb://host:port,host:port/?timeout=10s)", shown, problem)
@@ -173,9 +171,17 @@ func parse(target string) (config, error) {
 		return bad("a path %q has no meaning", path)
 	}
 	if user, others, ok := strings.Cut(hosts, "@"); ok {
+		user, escaped, withPassword := strings.Cut(user, ":")
 		name, err := url.PathUnescape(user)
-		if err != nil || strings.Contains(name, ":") {
+		if err != nil || strings.Contains(name, ":") || strings.Contains(others, "@") {
 			return bad("the user name is malformed")
+		}
+		if withPassword {
+			password, err := url.PathUnescape(escaped)
+			if err != nil || name == "" {
+				return bad("the password is malformed")
+			}
+			cfg.password = func() (string, error) { return password, nil }
 		}
 		cfg.user, hosts = name, others
 	}
@@ -203,6 +209,9 @@ func parse(target string) (config, error) {
 	if err != nil {
 		return bad("%v", err)
 	}
+	if cfg.password != nil && values.Has("password_file") || values.Has("token") && values.Has("token_file") {
+		return bad("it has both a secret and a file for it")
+	}
 	for key, v := range values {
 		value := v[len(v)-1]
 		var err error
@@ -223,6 +232,9 @@ func parse(target string) (config, error) {
 			cfg.route.Region = value
 		case "password_file":
 			cfg.password = func() (string, error) { return readPassword(value) }
+		case "token":
+			cfg.token = func(context.Context) (string, error) { return value, nil }
+			cfg.tokenInURL = true
 		case "token_file":
 			cfg.token = func(context.Context) (string, error) { return readPassword(value) }
 		case "tls":
@@ -234,7 +246,7 @@ func parse(target string) (config, error) {
 		case "tls_key":
 			cfg.certs.Key = value
 		default:
-			return bad("unknown option %q (valid options: timeout, connect_timeout, silence, connections, cluster, name, region, password_file, token_file, tls, tls_ca, tls_cert, tls_key)", key)
+			return bad("unknown option %q (valid options: timeout, connect_timeout, silence, connections, cluster, name, region, password_file, token, token_file, tls, tls_ca, tls_cert, tls_key)", key)
 		}
 		if err != nil {
 			return bad("option %s=%q: %v", key, value, err)

@@ -12,8 +12,8 @@ import (
 // TestAddressErrorsHaveNoPassword: whatever characters the password has, and whatever else is wrong.
 func TestAddressErrorsHaveNoPassword(t *testing.T) {
 	for _, target := range []string{
-		"idb://ada:SECRET@a", "ada:SECRET@a:1", "mongodb://ada:SECRET@a/db", "mongodb+srv://ada:SECRET@a/?w=1", "idb://ada:x/SECRET@a",
-		"idb://ada:x?SECRET@a", "idb://ada:x@SECRET@a", "idb://ada:SECRET,x@a", "idb://ada@corp.com:SECRET@a", "idb://ada%3ASECRET@a",
+		"idb://ada:SECRET@a:0", "ada:SECRET%@a:1", "mongodb://ada:SECRET@a/db", "mongodb+srv://ada:SECRET@a/?w=1", "idb://ada:x/SECRET@a",
+		"idb://ada:x?SECRET@a", "idb://ada:x@SECRET@a", "idb://:SECRET,x@a", "idb://ada@corp.com:SECRET@a", "idb://ada%3ASECRET@a",
 		"ada:SECRET://x@a", "idb://ada@a/?password=SECRET", "idb://a:0/?token=SECRET", "mongodb://a/?tlsCertificateKeyFilePassword=SECRET",
 	} {
 		if _, err := parse(target); err == nil || strings.Contains(err.Error(), "SECRET") {
@@ -43,7 +43,12 @@ func TestParse(t *testing.T) {
 		{target: "idb://", bad: "no host"},
 		{target: "http://a", bad: `scheme "http"`},
 		{target: "idb://a/users", bad: `path "users"`},
-		{target: "idb://me:pw@a", bad: "a password does not belong in an address"},
+		{target: "idb://me:p%40+:w@a", addrs: []string{"a:7400"}, check: func(c config) bool {
+			password, _ := c.password()
+			return c.user == "me" && password == "p@+:w"
+		}},
+		{target: "idb://me:pw@a?password_file=x", bad: "malformed"},
+		{target: "idb://a?token=t&token_file=x", bad: "both"},
 		{target: "idb://me%40home@a,b/?password_file=x", addrs: []string{"a:7400", "b:7400"}, check: func(c config) bool {
 			return c.user == "me@home" && c.password != nil && !c.encrypted
 		}},

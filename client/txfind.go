@@ -43,7 +43,10 @@ func (c *TxCollection) Find(ctx context.Context, filter any, opts ...ReadOption)
 
 // CountWhere is the number of documents that match a filter; see Find.
 func (c *TxCollection) CountWhere(ctx context.Context, filter any, opts ...ReadOption) (uint64, error) {
-	page, err := c.ask(ctx, "count", filter, opts, func(ask *api.FindRequest) { ask.Want = api.WantCount })
+	page, err := c.ask(ctx, "count", filter, opts, func(ask *api.FindRequest) {
+		ask.Want = api.WantCount
+		ask.Limit = readingOf(opts).limit
+	})
 	return page.Count, err
 }
 

@@ -29,6 +29,8 @@ type Cluster struct {
 	view  atomic.Pointer[View]     // nil until a topology has arrived
 	near  atomic.Pointer[vicinity] // nil: all nodes are equally near, as far as is known
 
+	identity atomic.Pointer[identity] // stored with mu held
+
 	base context.Context // ends at Close
 	stop context.CancelFunc
 	bg   sync.WaitGroup
@@ -44,6 +46,7 @@ type Cluster struct {
 	closed    bool             // guarded by mu
 	nodes     map[string]*node // by node ID; guarded by mu
 	clusterID string           // expected, or learned from the first node; guarded by mu
+	devPort   uint32           // for api.Hello; guarded by mu
 }
 
 type counters struct {
@@ -69,6 +72,7 @@ func Open(ctx context.Context, opt Options) (*Cluster, error) {
 	}
 	c := &Cluster{opt: opt, clock: newClock(), nodes: make(map[string]*node), clusterID: opt.ClusterID}
 	c.base, c.stop = context.WithCancel(context.Background())
+	c.SetLogin(opt.Login)
 
 	wait := backoff{min: 50 * time.Millisecond, max: time.Second}
 	var before error
@@ -159,10 +163,10 @@ func (c *Cluster) open(ctx context.Context, addr string, keepAlive time.Duration
 		return nil, err
 	}
 	c.mu.Lock()
-	expect := c.clusterID
+	expect := api.Hello{Client: c.opt.Name, ClusterID: c.clusterID, DevPort: c.devPort}
 	c.mu.Unlock()
 	conn := wire.NewConn(nc, wire.ConnOptions{KeepAlive: keepAlive})
-	hello, err := conn.Handshake(ctx, api.Hello{Client: c.opt.Name, ClusterID: expect})
+	hello, err := conn.Handshake(ctx, expect)
 	if err != nil {
 		_ = conn.Close()
 		return nil, fmt.Errorf("%s: %w", addr, err)
@@ -171,11 +175,12 @@ func (c *Cluster) open(ctx context.Context, addr string, keepAlive time.Duration
 		_ = conn.Close()
 		return nil, err
 	}
-	if c.opt.Login != nil {
-		if err := c.opt.Login(ctx, conn); err != nil {
-			_ = conn.Close()
-			return nil, fmt.Errorf("%s: %w", addr, err)
-		}
+	if err := c.logIn(ctx, conn); err != nil {
+		_ = conn.Close()
+		return nil, fmt.Errorf("%s: %w", addr, err)
+	}
+	if v := c.view.Load(); v != nil && hello.DevPort != 0 && v.Topology.ClusterID != hello.ClusterID {
+		_ = c.poll(ctx, conn, 0) // idb dev was restarted; after a failure, the watch fetches its topology
 	}
 	if c.opt.Trace != nil && hello.Traces {
 		conn.Trace(c.opt.Trace)
@@ -221,10 +226,14 @@ func (c *Cluster) Attach(ctx context.Context) (conn *wire.Conn, detach func(), e
 // what a cluster may be formed of. Afterwards they know nothing that counts.
 func (c *Cluster) belongs(addr string, hello *api.HelloReply) error {
 	c.mu.Lock()
+	if c.devPort != 0 && hello.DevPort == c.devPort {
+		c.clusterID = cmp.Or(hello.ClusterID, c.clusterID)
+	}
 	known := c.clusterID
 	var bare []*node
 	if known == "" && hello.ClusterID != "" {
 		c.clusterID = hello.ClusterID
+		c.devPort = hello.DevPort
 		bare = slices.Collect(maps.Values(c.nodes))
 	}
 	c.mu.Unlock()
@@ -407,6 +416,9 @@ func (c *Cluster) anyNode(ctx context.Context, not *node, affinity uint16) (*nod
 			return idle, nil
 		case spare != nil:
 			return spare, nil
+		}
+		if err := c.rejection(); err != nil {
+			return nil, err
 		}
 		select {
 		case <-changed:

@@ -138,9 +138,13 @@ func (c *Cluster) Do(ctx context.Context, kind api.Kind, mode Mode, x Exchange) 
 func (c *Cluster) do(ctx context.Context, kind api.Kind, x Exchange, t *try) error {
 	looking, stop := c.patient(ctx)
 	defer func() { stop() }()
+	who := c.identity.Load()
 	for first := true; ; first = false {
 		p, err := c.pick(looking, x, t)
 		if err != nil {
+			if e, ok := errors.AsType[*api.Error](err); ok {
+				return t.rejected(e)
+			}
 			return err
 		}
 		if t.tooLate(ctx) {
@@ -149,6 +153,9 @@ func (c *Cluster) do(ctx context.Context, kind api.Kind, x Exchange, t *try) err
 		}
 		t.last = p.node
 		l, err := p.node.pick(looking)
+		if c.identity.Load() != who {
+			return t.rejected(api.Refuse(api.CodeNotLoggedIn, "%v during the request", errLoginChanged))
+		}
 		if err == nil {
 			err = c.attempt(ctx, kind, l, p, x, t)
 		}
@@ -430,6 +437,9 @@ func (c *Cluster) pickGroup(ctx context.Context, v *View, g *group, x Exchange, 
 			}
 			// Nobody can be reached: wait for a keeper to get through.
 			t.release()
+			if err := c.rejection(); err != nil {
+				return p, err
+			}
 			if err := c.await(ctx, changed, changed, 0); err != nil {
 				return p, err
 			}

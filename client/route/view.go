@@ -112,10 +112,11 @@ func (c *Cluster) install(t *api.Topology) {
 		return // the node has changed sides since its hello
 	}
 	old := c.view.Load()
+	if old != nil && old.Topology.ClusterID != t.ClusterID {
+		old = nil // idb dev was restarted
+	}
 	if !old.newer(t) {
-		if t.ClusterID == old.Topology.ClusterID {
-			old.hints(t)
-		}
+		old.hints(t)
 		return
 	}
 	v := &View{

@@ -26,6 +26,9 @@ func (c *Cluster) watch() {
 		// ones we were given can tell.
 		ctx, cancel := context.WithTimeout(c.base, c.opt.DialTimeout)
 		n, err := c.anyNode(ctx, not, 0)
+		if err != nil {
+			<-ctx.Done() // a rejected login fails at once
+		}
 		cancel()
 		if err != nil {
 			continue

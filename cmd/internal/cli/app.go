@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -362,8 +363,15 @@ func (a *app) dial(ctx context.Context, c *cli.Context, opts ...client.Option) (
 	return a.dialTo(ctx, c, a.addr(c), opts...)
 }
 
+// secretInAddress matches the credentials that only the SDKs accept. Commands print their address.
+var secretInAddress = regexp.MustCompile(`^[^/?@]*:[^/?@]*@|[?&]token=`)
+
 // connect connects with the user and the certificates that the environment names. The caller closes.
 func (a *app) connect(ctx context.Context, addr string, opts ...client.Option) (*client.DB, error) {
+	if secretInAddress.MatchString(strings.TrimPrefix(addr, "idb://")) {
+		return nil, exit.Usagef("a password or token does not belong in an address, where others can see it: " +
+			"use password_file or token_file")
+	}
 	opts = append(opts, a.transport()...)
 	user, err := a.login()
 	if err != nil {

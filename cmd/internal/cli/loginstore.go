@@ -68,7 +68,8 @@ func (a *app) loginPath(cluster string) string {
 func (a *app) endpoints(addr string) (hosts []string, trust string, usable bool) {
 	list, query, _ := strings.Cut(strings.TrimPrefix(addr, "idb://"), "?")
 	options, err := url.ParseQuery(query)
-	usable = err == nil && !strings.Contains(list, "@") && !options.Has("token_file") && a.getenv("IDB_USER")+a.getenv("IDB_TOKEN_FILE") == ""
+	hasCredentials := strings.Contains(list, "@") || options.Has("token_file") || options.Has("token")
+	usable = err == nil && !hasCredentials && a.getenv("IDB_USER")+a.getenv("IDB_TOKEN_FILE") == ""
 	last := func(name string) string { return cmp.Or(options[name][max(len(options[name])-1, 0):]...) }
 	files := a.certificates()
 	encrypted, _ := strconv.ParseBool(last("tls"))
