@@ -25,6 +25,11 @@ interface Request {
   op: string;
   url: string;
   token?: string;
+  user?: string;
+  password: string;
+  size: number;
+  kind?: string;
+  settings?: Document;
   timeoutMs?: number;
   collection: string;
   id: IdOf<Document>;
@@ -58,6 +63,7 @@ interface Request {
 const lines = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 const subscriptions = new Map<string, { next(): Promise<unknown>; close(): unknown }>();
 let db: Client;
+let url: string;
 
 function respond(response: unknown): void {
   console.log(JSON.stringify(toExtendedJson(response)));
@@ -89,6 +95,8 @@ async function shared(scope: Client | Transaction, r: Request): Promise<unknown>
       return show(await collection.get(r.id, findOptions(r)));
     case "find":
       return collect(collection.find(r.filter, findOptions(r)), show);
+    case "aggregate":
+      return collection.aggregate(r.pipeline).toArray();
     case "append":
       return (await scope.streams(r.collection).append(r.stream, r.events, { expectedVersion: r.expectedVersion }))
         .version;
@@ -165,13 +173,36 @@ async function encrypted(r: Request, secrets: string[]): Promise<unknown> {
 async function execute(r: Request): Promise<unknown> {
   if (r.op === "connect") {
     await db?.close();
+    url = r.url;
     db = new Client(r.url, { token: r.token, timeoutMs: r.timeoutMs });
     await db.connect();
     return null;
   }
   if (r.masterKeys) return encrypted(r, r.masterKeys);
   const collection = db.collection(r.collection);
+  const credentials = r.user ? { user: r.user, password: r.password } : { token: r.token };
   switch (r.op) {
+    case "login":
+      return db.login(credentials);
+    case "logout":
+      return db.logout();
+    case "findAs":
+      return db.asUser(credentials, (user) => shared(user, { ...r, op: "find" }));
+    case "writeBack": {
+      const exact = new Client(url, { exactNumbers: true });
+      await collection.put(r.id, (await exact.collection(r.collection).get(r.id)) ?? {});
+      return exact.close();
+    }
+    case "pages": {
+      const pages = [];
+      let cursor: string | undefined;
+      do {
+        const page = await collection.findPage(r.filter, { sort: r.sort, size: r.size, cursor });
+        pages.push(page.documents.map(({ _id }) => _id));
+        cursor = page.cursor;
+      } while (cursor);
+      return pages;
+    }
     case "getMany":
       return (await collection.getMany(r.ids)).map(show);
     case "bulk":
@@ -182,15 +213,13 @@ async function execute(r: Request): Promise<unknown> {
       return (await collection.deleteMany(r.filter)).modified;
     case "count":
       return collection.count(r.filter);
-    case "aggregate":
-      return collection.aggregate(r.pipeline).toArray();
     case "history":
       return collect(collection.history(r.id), ({ version, document }) => ({
         version,
         body: show(document)?.body ?? null,
       }));
     case "createIndex":
-      await collection.createIndex(r.keys, { name: r.name, unique: r.unique });
+      await collection.createIndex(r.keys, { name: r.name, unique: r.unique, kind: r.kind, settings: r.settings });
       return null;
     case "dropIndex":
       return collection.dropIndex(r.name);

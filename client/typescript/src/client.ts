@@ -3,10 +3,11 @@ import { Collection } from "./collection.js";
 import { Decoder, encode } from "./documents.js";
 import { FieldEncryption } from "./encryption/fields.js";
 import type { FieldEncryptionOptions } from "./encryption/vault.js";
+import { errorOf, hasCode } from "./errors.js";
 import { Feed, type WatchOptions } from "./feed.js";
 import { LiveSet } from "./live.js";
 import { Code, Kind } from "./messages_gen.js";
-import { type ClientOptions, configure } from "./options.js";
+import { type ClientOptions, type Credentials, checkCredentials, configure } from "./options.js";
 import type { Executor } from "./queries.js";
 import { type AnyEvent, type NewEvent, Streams } from "./streams.js";
 import { runTransaction, type Transaction, type TransactionOptions } from "./transaction.js";
@@ -40,18 +41,60 @@ export async function connect(url: string | readonly string[], options?: ClientO
 export class Client {
   private readonly cluster: Cluster;
   private readonly executor: Executor;
-  private readonly liveSet: LiveSet;
+  /** @internal */
+  readonly liveSet: LiveSet;
+  private readonly clone: () => Client;
 
   /** Takes `idb://host:port,host:port` for TCP, or `http(s)://host:port,host:port` for the HTTP port. */
   constructor(url: string | readonly string[], options: ClientOptions = {}) {
     this.cluster = new Cluster(configure(url, options));
-    this.executor = executorOf(this.cluster, new Decoder(options.useBigInt64));
+    this.executor = executorOf(
+      this.cluster,
+      new Decoder(options.useBigInt64 || options.exactNumbers, options.exactNumbers),
+    );
     this.liveSet = new LiveSet(this.cluster, this.executor.decoder);
+    this.clone = () => new Client(url, options);
   }
 
   async connect(): Promise<this> {
     await this.cluster.connect(this.cluster.operation({ timeoutMs: this.cluster.config.connectTimeoutMs }));
     return this;
+  }
+
+  /**
+   * Changes the user at once. Pending calls and feeds fail, and live queries start again as the new user.
+   * If the credentials are rejected, the client is logged out.
+   */
+  async login(credentials: Credentials): Promise<void> {
+    this.logout();
+    if (!credentials.user && !credentials.token) throw errorOf(Code.NotLoggedIn, "a login needs a token or a user");
+    checkCredentials(credentials, this.cluster.config.transport);
+    this.cluster.setCredentials(credentials);
+    const { session } = this.cluster;
+    try {
+      await this.connect();
+    } catch (error) {
+      if (hasCode(error, Code.NotLoggedIn) && !session.ended) this.logout();
+      throw error;
+    }
+  }
+
+  /** Discards the password or token, and the results of live queries. A client certificate still applies. */
+  logout(): void {
+    if (this.cluster.hasCredentials) this.liveSet.discardResults();
+    this.cluster.setCredentials({});
+    this.liveSet.restart();
+  }
+
+  /** Runs a function with a client of another user, such as that of an HTTP request, and then closes that client. */
+  async asUser<R>(credentials: Credentials, body: (db: Client) => R | Promise<R>): Promise<R> {
+    const client = this.clone();
+    try {
+      await client.login(credentials);
+      return await body(client);
+    } finally {
+      await client.close();
+    }
   }
 
   /** Fails the pending calls, and ends feeds and live queries with an error. */

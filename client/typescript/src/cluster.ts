@@ -3,9 +3,9 @@ import type { Connection, Pages } from "./connection.js";
 import { AuthError, errorOf, hasCode, IdbError, messageOf, OutcomeUnknownError } from "./errors.js";
 import type { WireId } from "./id.js";
 import { logIn, openConnection } from "./login.js";
-import { Code, type CollectionInfo, Kind, type Topology } from "./messages_gen.js";
+import { Code, type CollectionInfo, type HelloReply, Kind, type Topology } from "./messages_gen.js";
 import { Operation } from "./operation.js";
-import type { Config } from "./options.js";
+import type { Config, Credentials } from "./options.js";
 import { partitionOf } from "./partition.js";
 import { Clock, DECISIVE_FOR_SESSION_WRITE, isTransient, WriteAttempts } from "./retry.js";
 import type { CallOptions } from "./types.js";
@@ -57,10 +57,15 @@ export class Cluster {
   readonly collections = new Map<string, CollectionInfo>();
   readonly stateListeners = new Set<() => void>();
   state: ClientState = "idle";
+  /** Called when a new connection has logged in. */
+  onLogin: (() => void) | undefined;
+  readonly lifetime = new Operation({});
+  /** The parent of all calls. It ends when the user changes, so that no call is retried as another user. */
+  session = new Operation({}, this.lifetime);
 
-  private readonly lifetime = new Operation({});
   private peers: Peer[];
   private clusterId: string;
+  private devPort = 0;
   private epoch = 0n;
   private owners: number[] = [];
   private groups = new Map<number, Group>();
@@ -82,8 +87,23 @@ export class Cluster {
     for (const peer of this.peers) peer.connection?.close(reason);
   }
 
-  operation({ signal, timeoutMs = this.config.timeoutMs }: CallOptions): Operation {
-    return new Operation({ signal, timeoutMs }, this.lifetime);
+  get hasCredentials(): boolean {
+    return Boolean(this.config.user || this.config.token);
+  }
+
+  /** Ends all calls and connections. Later ones use the credentials. */
+  setCredentials({ user, password, token }: Credentials): void {
+    const reason = errorOf(Code.NotLoggedIn, "the client's user changed during the call");
+    this.session.cancel(reason);
+    this.session = new Operation({}, this.lifetime);
+    Object.assign(this.config, { user, password, token });
+    for (const peer of this.peers) peer.connection?.close(reason);
+    this.peers = this.peers.map(({ address, nodeId }) => ({ address, nodeId, redialAt: 0 }));
+    this.setState("idle");
+  }
+
+  operation({ signal, timeoutMs = this.config.timeoutMs }: CallOptions, parent = this.session): Operation {
+    return new Operation({ signal, timeoutMs }, parent);
   }
 
   /** Sends a request that is safe to repeat. */
@@ -226,10 +246,10 @@ export class Cluster {
     let connection: Connection | undefined;
     try {
       connection = await openConnection(peer.address, this.config);
-      const hello = await connection.hello(this.clusterId, operation);
+      const hello = await connection.hello(this.clusterId, this.devPort, operation);
       this.clock.observe(hello.now);
       await logIn(connection, this.config, operation);
-      this.clusterId ||= hello.clusterId;
+      this.identify(hello);
       peer.nodeId = hello.nodeId;
       if (this.epoch === 0n) await this.refresh(connection);
       operation.check();
@@ -252,6 +272,18 @@ export class Cluster {
     };
     this.wasConnected = true;
     this.setState("connected");
+    if (this.hasCredentials) this.onLogin?.();
+  }
+
+  /** Adopts the first cluster that responds, or the one that has replaced it after a restart of `idb dev`. */
+  private identify({ clusterId, devPort }: HelloReply): void {
+    const replaces = devPort !== 0 && devPort === this.devPort && clusterId !== this.clusterId;
+    if (this.clusterId && !replaces) return;
+    this.clusterId = clusterId;
+    this.devPort = devPort;
+    this.epoch = 0n;
+    this.refreshedAt = -Infinity;
+    this.collections.clear();
   }
 
   /** Fetches the topology, at most once a second. Over HTTP the other nodes may be unreachable, so it is not used. */

@@ -1,9 +1,9 @@
 import type { Cluster } from "./cluster.js";
 import type { Connection } from "./connection.js";
-import { encode, encodeQuery, timestampOf } from "./documents.js";
+import { encodeQuery, timestampOf } from "./documents.js";
 import { BulkWriteError, fromResponse, hasCode, OutcomeUnknownError } from "./errors.js";
 import { Feed, type WatchOptions } from "./feed.js";
-import { decodeId, encodeId, newId, type WireId } from "./id.js";
+import { decodeId, encodeId, type WireId } from "./id.js";
 import {
   createIndex,
   dropIndex,
@@ -16,14 +16,23 @@ import { type LiveOptions, LiveQuery, type LiveSet } from "./live.js";
 import type * as wire from "./messages_gen.js";
 import { Code, Kind } from "./messages_gen.js";
 import type { Operation } from "./operation.js";
-import { Cursor, type Executor, findRequest, Queries, unlessMissing, Want } from "./queries.js";
+import {
+  type AggregateOptions,
+  aggregateCursor,
+  aggregateRequest,
+  type Cursor,
+  type Executor,
+  findRequest,
+  Queries,
+  unlessMissing,
+  Want,
+} from "./queries.js";
 import type {
   CallOptions,
   Document,
   Filter,
   IdOf,
   Input,
-  QueryOptions,
   ReadOptions,
   Stored,
   Timestamp,
@@ -124,26 +133,13 @@ export class Collection<T = Document> extends Queries<T> {
   }
 
   /** Runs a pipeline (docs/aggregation.md). Its results can have 64 MiB. `$out` and `$merge` write exactly once. */
-  aggregate<R = Document>(
-    pipeline: readonly Document[],
-    options: Pick<QueryOptions, keyof ReadOptions | "collation" | "let"> = {},
-  ): Cursor<R> {
-    const { cluster, executor } = this;
-    const writes = ["$out", "$merge"].some((stage) => pipeline.at(-1)?.[stage]);
-    const request = {
-      collection: this.name,
-      pipeline: encode(pipeline, Code.BadQuery),
-      let: encodeQuery(options.let),
-      collation: encodeQuery(options.collation),
-      atTime: timestampOf(options.at),
-      job: writes ? newId() : "",
-    };
-    return new Cursor(async function* () {
-      const pages = writes
-        ? await cluster.write(Kind.Aggregate, request, options)
-        : await cluster.read(Kind.Aggregate, request, cluster.operation(options)).catch(unlessMissing);
-      for (const { results, time } of pages) yield { documents: executor.decoder.value<R[]>(results) ?? [], time };
-    });
+  aggregate<R = Document>(pipeline: readonly Document[], options: AggregateOptions = {}): Cursor<R> {
+    const request = aggregateRequest(this.name, pipeline, options);
+    return aggregateCursor(this.executor.decoder, () =>
+      request.job
+        ? this.cluster.write(Kind.Aggregate, request, options)
+        : this.cluster.read(Kind.Aggregate, request, this.cluster.operation(options)).catch(unlessMissing),
+    );
   }
 
   /** Creates a document, or fails with AlreadyExists. Without `_id` it gets a new ID. */

@@ -8,7 +8,7 @@ import type { Config } from "./options.js";
 import { Flag, FrameParser, HEADER_SIZE, type Receiver, type Socket } from "./socket.js";
 
 const PROTOCOL = 2;
-/** The request ID of the pings that a node sends while it applies backpressure. */
+/** The request ID of the pings that a node sends while it applies backpressure, or receives slowly. */
 const SIGN_ID = 131071;
 const BATCH_BYTES = 512 << 10;
 /** A ping waits behind earlier requests, which are assumed to travel at 1 MB/s or more. */
@@ -64,10 +64,10 @@ export class Connection implements Receiver {
     this.socket = open(this);
   }
 
-  async hello(clusterId: string, operation: Operation): Promise<HelloReply> {
+  async hello(clusterId: string, devPort: number, operation: Operation): Promise<HelloReply> {
     const client = this.config.name ?? "idb-typescript";
     // Version 1 is offered so that an older node gets this client's error message.
-    const hello = { magic: "idb", minVersion: 1, maxVersion: PROTOCOL, client, clusterId, signs: true };
+    const hello = { magic: "idb", minVersion: 1, maxVersion: PROTOCOL, client, clusterId, devPort, signs: true };
     const [reply] = await this.call(Kind.Hello, hello, operation);
     if (reply.version !== PROTOCOL) {
       throw errorOf(

@@ -1,6 +1,6 @@
 // Converts between the application's values and the encoded parts of messages.
 
-import { toHex } from "./bytes.js";
+import { fromBase64, toBase64, toHex } from "./bytes.js";
 import { errorOf, messageOf } from "./errors.js";
 import { decodeId, encodeId, type WireId } from "./id.js";
 import { Code, type Document as WireDocument } from "./messages_gen.js";
@@ -42,6 +42,7 @@ export function encodeBody(id: WireId, document: unknown): Uint8Array {
     if (name === "_id") {
       if (value !== undefined && !sameId(id, encodeId(value)))
         throw errorOf(Code.BadId, "_id differs from the ID argument");
+      if (value !== undefined && !keepsType(id, value)) body._id = value;
     } else if (!SYSTEM_FIELDS.has(name)) {
       setField(body, name[0] === "$" && SYSTEM_FIELDS.has(name.slice(1)) ? name.slice(1) : name, value);
     } else if (!isSystemValue(name, value)) {
@@ -49,6 +50,11 @@ export function encodeBody(id: WireId, document: unknown): Uint8Array {
     }
   }
   return encode(body, Code.BadDocument);
+}
+
+/** The key of 1.0 or 1n is that of 1, so the body must have such an ID. */
+function keepsType(id: WireId, value: unknown): boolean {
+  return typeof id === "string" || sameId(encode(decodeId(id), Code.BadId), encode(value, Code.BadId));
 }
 
 function sameId(a: WireId, b: WireId): boolean {
@@ -63,10 +69,13 @@ function isSystemValue(name: string, value: unknown): boolean {
 }
 
 export class Decoder {
-  constructor(private readonly useBigInt64 = false) {}
+  constructor(
+    private readonly useBigInt64 = false,
+    private readonly useDouble = false,
+  ) {}
 
   value<R>(bytes: Uint8Array | null): R {
-    return (bytes?.length ? new Reader(bytes, this.useBigInt64).value() : undefined) as R;
+    return (bytes?.length ? new Reader(bytes, this.useBigInt64, this.useDouble).value() : undefined) as R;
   }
 
   /** `shown` says that the body is a projection's output, which has the system fields that it wants. */
@@ -79,7 +88,7 @@ export class Decoder {
       _updatedAt: dateOf(updatedAt),
     };
     if (!body) return document as R;
-    const reader = new Reader(body, this.useBigInt64);
+    const reader = new Reader(body, this.useBigInt64, this.useDouble);
     for (let n = reader.mapHeader(); n > 0; n--) {
       const name = reader.string();
       setField(document, name[0] === "_" && SYSTEM_FIELDS.has(name) ? `$${name}` : name, reader.value());
@@ -98,4 +107,17 @@ export function timestampOf(time: Timestamp | Date | string | undefined): Timest
   if (time === undefined || typeof time === "bigint") return time ?? 0n;
   if (typeof time === "string" && /^\d{1,19}$/.test(time)) return BigInt(time);
   throw errorOf(Code.BadRequest, "a timestamp must be a bigint, a commit token or a Date after 1970");
+}
+
+/** Returns a position as text that fits into a URL. */
+export function formatToken(position: Uint8Array): string {
+  return toBase64(position).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+}
+
+export function parseToken(token: string, what: string): Uint8Array {
+  try {
+    return fromBase64(token.replaceAll("-", "+").replaceAll("_", "/"));
+  } catch (error) {
+    throw errorOf(Code.BadCursor, `the ${what} is malformed`, error);
+  }
 }

@@ -89,8 +89,12 @@ export function errorOf(code: number, message: string, cause?: unknown): IdbErro
 }
 
 export function fromResponse(response: ErrorMessage): IdbError {
+  // The server's advice names the options of the command line and of Go.
+  const message = response.message
+    .replace(/\(CLI: IDB_USER .*\)$/, "(call client.login(), or set the option token, or user and password)")
+    .replace("raise TxTimeout", "raise timeoutMs");
   // Not enumerable, so that it stays out of logs.
-  return Object.defineProperty(errorOf(response.code, response.message), "response", {
+  return Object.defineProperty(errorOf(response.code, message), "response", {
     value: response,
     enumerable: false,
   });

@@ -1,10 +1,8 @@
-import { fromBase64, toBase64 } from "./bytes.js";
 import { type Cluster, POLL_MS } from "./cluster.js";
 import type { Draft } from "./codec.js";
-import { type Decoder, encodeQuery, timestampOf } from "./documents.js";
-import { errorOf } from "./errors.js";
+import { type Decoder, encodeQuery, formatToken, parseToken, timestampOf } from "./documents.js";
 import { decodeId } from "./id.js";
-import { Code, type FeedEvent, Kind, type WatchPage, type WatchRequest } from "./messages_gen.js";
+import { type FeedEvent, Kind, type WatchPage, type WatchRequest } from "./messages_gen.js";
 import type { Operation } from "./operation.js";
 import type { CallOptions, Filter, IdOf, Stored, Timestamp } from "./types.js";
 
@@ -57,7 +55,7 @@ export class Feed<T> implements AsyncIterable<Change<T>> {
     options: WatchOptions<T>,
   ): Promise<Feed<T>> {
     const request = { collection, filter: encodeQuery(options.filter), before: options.before };
-    const start = { from: parseToken(options.resumeToken ?? ""), after: timestampOf(options.after) };
+    const start = { from: parseToken(options.resumeToken ?? "", "resume token"), after: timestampOf(options.after) };
     const [page] = await cluster.read(Kind.Watch, { ...request, ...start }, cluster.operation(options));
     return new Feed(cluster, decoder, request, cluster.operation({ signal: options.signal, timeoutMs: 0 }), page);
   }
@@ -105,17 +103,5 @@ export class Feed<T> implements AsyncIterable<Change<T>> {
     const inserted = doc.createdAt === doc.updatedAt || doc.version === 1n || (this.request.before && !was.version);
     const document = this.decoder.document<Stored<T>>(doc);
     return { type: inserted ? "insert" : "update", ...change, ...before, document };
-  }
-}
-
-function formatToken(position: Uint8Array): string {
-  return toBase64(position).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
-}
-
-function parseToken(token: string): Uint8Array {
-  try {
-    return fromBase64(token.replaceAll("-", "+").replaceAll("_", "/"));
-  } catch (error) {
-    throw errorOf(Code.BadCursor, "the resume token is malformed", error);
   }
 }

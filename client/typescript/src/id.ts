@@ -3,8 +3,8 @@
 import { concat, fromHex, fromUtf8, randomBytes, toHex, toUtf8, viewOf } from "./bytes.js";
 import { errorOf, messageOf } from "./errors.js";
 import { Code } from "./messages_gen.js";
-import { Extension, fromExtension, narrow, Reader, setField, toExtension } from "./msgpack.js";
-import { Decimal, isObject, Opaque } from "./values.js";
+import { fromExtension, narrow, Reader, setField, toExtension } from "./msgpack.js";
+import { Decimal, Double, Extension, fromBson, isBson, isObject, Opaque } from "./values.js";
 
 export type WireId = string | Uint8Array;
 
@@ -50,6 +50,8 @@ function keyOf(value: unknown): number[] {
   if (typeof value === "boolean") return [BOOLEAN, Number(value)];
   if (typeof value === "string") return [Class.String, ...escaped(value)];
   if (typeof value === "number" || typeof value === "bigint") return [Class.Number, ...numberKey(value)];
+  if (value instanceof Double) return keyOf(Number(value));
+  if (isBson(value)) return keyOf(fromBson(value));
   if (Array.isArray(value)) return [Class.Array, ...value.flatMap(keyOf), 0];
   if (value instanceof Uint8Array) return binaryKey([0, ...value]);
   if (isObject(value)) {

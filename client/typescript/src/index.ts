@@ -20,10 +20,17 @@ export type { IndexDescription, IndexKeys, IndexOptions } from "./indexes.js";
 export { fromExtendedJson, type Json, toExtendedJson } from "./json.js";
 export type { LiveOptions, LiveQuery, LiveSnapshot } from "./live.js";
 export { Code } from "./messages_gen.js";
-export type { ClientOptions, Secret, TlsOptions } from "./options.js";
-export type { Cursor, FilterUpdateOptions, FilterWriteOptions, FilterWriteResult } from "./queries.js";
+export type { ClientOptions, Credentials, Secret, TlsOptions } from "./options.js";
+export type {
+  Cursor,
+  FilterUpdateOptions,
+  FilterWriteOptions,
+  FilterWriteResult,
+  Page,
+  PageOptions,
+} from "./queries.js";
 export type { AnyEvent, AppendOptions, NewEvent, ReadEventsOptions, RecordedEvent, Streams } from "./streams.js";
 export type { Transaction, TransactionCollection, TransactionOptions } from "./transaction.js";
 export type * from "./types.js";
-export { Decimal, ObjectId, Opaque, PreciseDate, UUID } from "./values.js";
+export { Decimal, Double, ObjectId, Opaque, PreciseDate, UUID } from "./values.js";
 export type { Write } from "./writes.js";

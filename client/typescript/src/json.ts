@@ -1,13 +1,14 @@
 // Values as JSON without loss, with the type markers of docs/documents.md.
 
 import { fromBase64, toBase64 } from "./bytes.js";
-import { Decimal, isObject, ObjectId, Opaque, PreciseDate, UUID } from "./values.js";
+import { Decimal, Double, fromBson, isBson, isObject, ObjectId, Opaque, PreciseDate, UUID } from "./values.js";
 
 export type Json = null | boolean | number | string | Json[] | { [field: string]: Json };
 
 const markers = new Map<string, (text: string) => unknown>([
   ["$numberLong", BigInt],
   ["$float", Number],
+  ["$numberDouble", (text) => new Double(text)],
   ["$numberDecimal", (text) => new Decimal(text)],
   ["$oid", (text) => new ObjectId(text)],
   ["$uuid", (text) => new UUID(text)],
@@ -26,6 +27,8 @@ export function toExtendedJson(value: unknown): Json {
   if (Array.isArray(value)) return value.map(toExtendedJson);
   if (value instanceof Date) return { $date: formatDate(value) };
   if (value instanceof Uint8Array) return { $bytes: toBase64(value) };
+  if (isBson(value)) return toExtendedJson(fromBson(value));
+  if (value instanceof Double) return { $numberDouble: String(value) };
   if (value instanceof Decimal) return { $numberDecimal: String(value) };
   if (value instanceof ObjectId) return { $oid: String(value) };
   if (value instanceof UUID) return { $uuid: String(value) };

@@ -4,15 +4,18 @@ import { type Cluster, notify, POLL_MS, POLL_TIMEOUT_MS } from "./cluster.js";
 import type { Draft } from "./codec.js";
 import type { Connection } from "./connection.js";
 import { type Decoder, timestampOf } from "./documents.js";
-import { errorOf, fromResponse, hasCode } from "./errors.js";
+import { AuthError, errorOf, fromResponse, hasCode } from "./errors.js";
 import { Code, type FindRequest, Kind, type LivePage } from "./messages_gen.js";
 import { isTransient } from "./retry.js";
 import type { CallOptions, FindOptions, Snapshot, Timestamp } from "./types.js";
 
 const ENTER = 1;
 const LEAVE = 4;
+/** Queries that one request can add. */
+const MAX_ADDED = 10_000;
 
-export interface LiveOptions<T, R> extends Pick<FindOptions<T>, "sort" | "projection" | "limit" | "collation" | "let"> {
+export interface LiveOptions<T, R>
+  extends Pick<FindOptions<T>, "sort" | "projection" | "skip" | "limit" | "collation" | "let"> {
   /** The result until the first one arrives, as from server rendering. */
   initial?: LiveSnapshot<R>;
   /** Ends the query with the signal's reason as its error. */
@@ -55,7 +58,7 @@ export class LiveQuery<R> implements AsyncIterable<LiveSnapshot<R>> {
     return this.member.current as LiveSnapshot<R> | undefined;
   }
 
-  /** Why the query has ended. It starts again when it gets a first subscriber. */
+  /** Why the query has ended. A first subscriber starts it again, and so does a login after an AuthError. */
   get error(): Error | undefined {
     return this.member.error;
   }
@@ -79,7 +82,7 @@ export class LiveQuery<R> implements AsyncIterable<LiveSnapshot<R>> {
   /** Waits for a result from the server. With `notBefore`, all queries of the client advance to include that commit. */
   async ready(options: CallOptions & { notBefore?: Timestamp | string } = {}): Promise<LiveSnapshot<R>> {
     const time = timestampOf(options.notBefore);
-    const operation = this.set.cluster.operation(options);
+    const operation = this.set.cluster.operation(options, this.set.cluster.lifetime);
     const cleanups: (() => void)[] = [];
     const result = new Promise<LiveSnapshot<R>>((resolve, reject) => {
       const check = (): void => {
@@ -120,7 +123,11 @@ export class LiveQuery<R> implements AsyncIterable<LiveSnapshot<R>> {
 
 /** The running queries of a client. They share one set on one node, so they advance together. */
 export class LiveSet {
+  /** Results up to this time may be those of an earlier user. */
+  discardedUntil = -1n;
   private readonly members = new Set<Member>();
+  /** Queries that have ended with an error, and still have subscribers. */
+  private readonly failed = new Set<Member>();
   /** Commit timestamps that callers wait for. */
   private readonly demands = new Set<{ time: Timestamp; reject(error: unknown): void }>();
   private time = 0n;
@@ -131,9 +138,33 @@ export class LiveSet {
   constructor(
     readonly cluster: Cluster,
     private readonly decoder: Decoder,
-  ) {}
+  ) {
+    cluster.onLogin = () => this.restart((error) => hasCode(error, Code.NotLoggedIn));
+  }
+
+  /** Starts the queries again that have failed for lack of a login or a permission. */
+  restart(selects = (error: unknown): boolean => error instanceof AuthError): void {
+    for (const member of [...this.failed]) {
+      if (!selects(member.error)) continue;
+      this.add(member);
+      notify(member.listeners);
+    }
+  }
+
+  discardResults(): void {
+    const times = [this.discardedUntil + 1n, this.cluster.clock.now, this.time];
+    for (const member of [...this.members, ...this.failed]) {
+      times.push(member.current?.time ?? 0n);
+      member.current = undefined;
+      member.fresh = false;
+      notify(member.listeners);
+    }
+    for (const time of times) if (time > this.discardedUntil) this.discardedUntil = time;
+  }
 
   add(member: Member): void {
+    if (member.current && member.current.time <= this.discardedUntil) member.current = undefined;
+    this.failed.delete(member);
     member.error = undefined;
     member.fresh = false;
     this.members.add(member);
@@ -142,12 +173,14 @@ export class LiveSet {
   }
 
   remove(member: Member): void {
+    this.failed.delete(member);
     if (this.members.delete(member)) this.interrupt?.();
   }
 
   fail(member: Member, error: unknown): void {
     member.error = error instanceof Error ? error : new Error(String(error));
     this.remove(member);
+    if (member.listeners.size > 0) this.failed.add(member);
     notify(member.listeners);
   }
 
@@ -160,16 +193,18 @@ export class LiveSet {
 
   private async run(): Promise<void> {
     this.running = true;
-    const lifetime = this.cluster.operation({ timeoutMs: 0 });
+    const { lifetime } = this.cluster;
     for (let failures = 0; this.members.size > 0; failures++) {
       const time = this.time;
+      const { session } = this.cluster;
       try {
         if (this.cluster.config.transport === "fetch") throw errorOf(Code.Unsupported, "live queries need a WebSocket");
         if (failures > 0) await lifetime.backoff(failures);
         await this.serve(await this.cluster.connect(this.cluster.operation({ timeoutMs: 1000 })));
       } catch (error) {
         if (this.time > time) failures = 0;
-        if ((isTransient(error) || hasCode(error, Code.LiveSetNotFound)) && !lifetime.ended) continue;
+        const resumable = session.ended || isTransient(error) || hasCode(error, Code.LiveSetNotFound);
+        if (resumable && !lifetime.ended) continue;
         for (const member of this.members) this.fail(member, error);
       }
     }
@@ -181,11 +216,13 @@ export class LiveSet {
     const ids = new Map<Member, bigint>();
     let lastId = 0n;
     let set = 0n;
+    const { session } = this.cluster;
     while (this.members.size > 0) {
       const remove = [];
       for (const [member, id] of ids) if (!this.members.has(member) && ids.delete(member)) remove.push(id);
       const add = [];
       for (const member of this.members) {
+        if (add.length === MAX_ADDED) break;
         if (ids.has(member) && member.fresh) continue;
         // A query that has restarted is added again, so that its next result has all acknowledged writes.
         if (ids.has(member)) remove.push(ids.get(member) as bigint);
@@ -203,6 +240,7 @@ export class LiveSet {
       try {
         const request = { set, remove, add, minTime, waitMillis: POLL_MS };
         const pages = await connection.call(Kind.Live, request, this.cluster.operation({ timeoutMs: POLL_TIMEOUT_MS }));
+        session.check();
         set = pages[0].set;
         this.apply(pages, ids);
       } catch (error) {

@@ -130,9 +130,10 @@ export const Kind = {
   SessionCommit: { number: 62, request: "SessionEndRequest", reply: "CommitReply" } as KindOf<SessionEndRequest, CommitReply>,
   SessionRollback: { number: 63, request: "SessionEndRequest", reply: "" } as KindOf<SessionEndRequest, object>,
   Call: { number: 138, request: "CallRequest", reply: "CallReply" } as KindOf<CallRequest, CallReply>,
+  SessionAggregate: { number: 139, request: "SessionAggregateRequest", reply: "AggregatePage" } as KindOf<SessionAggregateRequest, AggregatePage>,
 };
 
-export interface AggregatePage { results: Uint8Array; time: bigint; stages: Array<StageRun> }
+export interface AggregatePage { results: Uint8Array; time: bigint; stages: Array<StageRun>; missing: Array<string> }
 export interface AggregateRequest { collection: string; pipeline: Uint8Array; let: Uint8Array; collation: Uint8Array; foreign: boolean; atTime: bigint; explain: boolean; job: string; maxCost: bigint; planOnly: boolean }
 export interface AlterRequest { name: string; action: number; requestId: RequestID; options: CollectionOptions; setRetention: boolean; setVersions: boolean; index: IndexInfo; view: View; policy: PolicyChange; to: string; rename: number; number: number; toNumber: number; setCappedDocuments: boolean }
 export interface BalanceInfo { balance: number; proposals: Array<ProposalInfo> }
@@ -165,8 +166,8 @@ export interface GetRequest { collection: string; epoch: bigint; direct: boolean
 export interface GetResult { error: ErrorMessage | null; doc: Document }
 export interface GroupInfo { id: number; replicas: Array<string>; leader: string; term: bigint; preferred: string }
 export interface GroupRole { group: string; role: string }
-export interface Hello { magic: string; minVersion: number; maxVersion: number; client: string; clusterId: string; signs: boolean }
-export interface HelloReply { version: number; server: string; nodeId: string; clusterId: string; now: bigint; maxFrame: number; maxDocument: number; maxInFlight: number; topologyEpoch: bigint; traces: boolean }
+export interface Hello { magic: string; minVersion: number; maxVersion: number; client: string; clusterId: string; signs: boolean; devPort: number }
+export interface HelloReply { version: number; server: string; nodeId: string; clusterId: string; now: bigint; maxFrame: number; maxDocument: number; maxInFlight: number; topologyEpoch: bigint; traces: boolean; devPort: number }
 export interface HistoryReply { versions: Array<Document>; more: boolean; cost: Cost }
 export interface HistoryRequest { collection: string; epoch: bigint; direct: boolean; id: string | Uint8Array; before: bigint; limit: number; noBody: boolean }
 export interface IndexField { path: string; descending: boolean; hashed: boolean }
@@ -188,6 +189,7 @@ export interface LostNode { node: string; incarnation: string }
 export interface MoveInfo { number: bigint; partition: number; from: number; to: number; phase: string; tries: bigint; reason: string }
 export interface NewEvent { type: string; data: Uint8Array | null; metadata: Uint8Array | null }
 export interface NodeInfo { id: string; clientAddr: string; peerAddr: string; httpaddr: string; region: string; zone: string; incarnation: string; level: number }
+export interface PipelineSource { collection: string; own: Array<Document> }
 export interface PlanOther { index: string; how: string; cost: bigint; why: string }
 export interface PlanStep { depth: number; what: string; index: string; expected: bigint; rows: bigint }
 export interface Policy { kind: string; version: bigint; time: bigint; body: Uint8Array }
@@ -199,6 +201,7 @@ export interface RecoveredGroup { group: number; node: string; index: bigint }
 export interface RecoveryInfo { id: string; time: bigint; groups: Array<RecoveredGroup>; lost: Array<LostNode> }
 export interface ReplicaInfo { group: number; node: string; generation: bigint; leaving: boolean; joining: boolean }
 export interface RequestID { time: bigint; random: Uint8Array }
+export interface SessionAggregateRequest { transaction: RequestID; query: AggregateRequest; sources: Array<PipelineSource> }
 export interface SessionBeginReply { transaction: RequestID; id: RequestID; born: bigint; attempt: number }
 export interface SessionBeginRequest { readOnly: boolean; atTime: bigint; timeoutMillis: number; idleMillis: number; retry: SessionBeginReply | null }
 export interface SessionEndRequest { transaction: RequestID; token: Uint8Array }
@@ -227,7 +230,7 @@ export interface WriteResult { error: ErrorMessage | null; version: bigint; time
 export interface WriteWhere { query: FindRequest; delete: boolean; upsertId: string | Uint8Array; return: number; batched: boolean }
 
 export const layouts: Record<string, Field[]> = {
-  AggregatePage: [{ name: "results", type: "bytes" }, { name: "time", type: "uint64" }, { name: "stages", type: "StageRun", list: true }],
+  AggregatePage: [{ name: "results", type: "bytes" }, { name: "time", type: "uint64" }, { name: "stages", type: "StageRun", list: true }, { name: "missing", type: "string", list: true, optional: true }],
   AggregateRequest: [{ name: "collection", type: "string" }, { name: "pipeline", type: "bytes" }, { name: "let", type: "bytes" }, { name: "collation", type: "bytes" }, { name: "foreign", type: "bool" }, { name: "atTime", type: "uint64" }, { name: "explain", type: "bool" }, { name: "job", type: "string" }, { name: "maxCost", type: "uint64", optional: true }, { name: "planOnly", type: "bool", optional: true }],
   AlterRequest: [{ name: "name", type: "string" }, { name: "action", type: "uint8" }, { name: "requestId", type: "RequestID" }, { name: "options", type: "CollectionOptions" }, { name: "setRetention", type: "bool" }, { name: "setVersions", type: "bool" }, { name: "index", type: "IndexInfo" }, { name: "view", type: "View" }, { name: "policy", type: "PolicyChange", optional: true }, { name: "to", type: "string", optional: true }, { name: "rename", type: "uint8", optional: true }, { name: "number", type: "uint32", optional: true }, { name: "toNumber", type: "uint32", optional: true }, { name: "setCappedDocuments", type: "bool", optional: true }],
   BalanceInfo: [{ name: "balance", type: "uint32" }, { name: "proposals", type: "ProposalInfo", list: true }],
@@ -260,8 +263,8 @@ export const layouts: Record<string, Field[]> = {
   GetResult: [{ name: "error", type: "Error", nullable: true }, { name: "doc", type: "Document" }],
   GroupInfo: [{ name: "id", type: "uint32" }, { name: "replicas", type: "string", list: true }, { name: "leader", type: "string" }, { name: "term", type: "uint64" }, { name: "preferred", type: "string" }],
   GroupRole: [{ name: "group", type: "string" }, { name: "role", type: "string" }],
-  Hello: [{ name: "magic", type: "string" }, { name: "minVersion", type: "uint32" }, { name: "maxVersion", type: "uint32" }, { name: "client", type: "string" }, { name: "clusterId", type: "string" }, { name: "signs", type: "bool" }],
-  HelloReply: [{ name: "version", type: "uint32" }, { name: "server", type: "string" }, { name: "nodeId", type: "string" }, { name: "clusterId", type: "string" }, { name: "now", type: "uint64" }, { name: "maxFrame", type: "uint32" }, { name: "maxDocument", type: "uint32" }, { name: "maxInFlight", type: "uint32" }, { name: "topologyEpoch", type: "uint64" }, { name: "traces", type: "bool" }],
+  Hello: [{ name: "magic", type: "string" }, { name: "minVersion", type: "uint32" }, { name: "maxVersion", type: "uint32" }, { name: "client", type: "string" }, { name: "clusterId", type: "string" }, { name: "signs", type: "bool" }, { name: "devPort", type: "uint32", optional: true }],
+  HelloReply: [{ name: "version", type: "uint32" }, { name: "server", type: "string" }, { name: "nodeId", type: "string" }, { name: "clusterId", type: "string" }, { name: "now", type: "uint64" }, { name: "maxFrame", type: "uint32" }, { name: "maxDocument", type: "uint32" }, { name: "maxInFlight", type: "uint32" }, { name: "topologyEpoch", type: "uint64" }, { name: "traces", type: "bool" }, { name: "devPort", type: "uint32", optional: true }],
   HistoryReply: [{ name: "versions", type: "Document", list: true }, { name: "more", type: "bool" }, { name: "cost", type: "Cost" }],
   HistoryRequest: [{ name: "collection", type: "string" }, { name: "epoch", type: "uint64" }, { name: "direct", type: "bool" }, { name: "id", type: "id" }, { name: "before", type: "uint64" }, { name: "limit", type: "uint32" }, { name: "noBody", type: "bool" }],
   IndexField: [{ name: "path", type: "string" }, { name: "descending", type: "bool" }, { name: "hashed", type: "bool" }],
@@ -283,6 +286,7 @@ export const layouts: Record<string, Field[]> = {
   MoveInfo: [{ name: "number", type: "uint64" }, { name: "partition", type: "uint32" }, { name: "from", type: "uint32" }, { name: "to", type: "uint32" }, { name: "phase", type: "string" }, { name: "tries", type: "uint64" }, { name: "reason", type: "string" }],
   NewEvent: [{ name: "type", type: "string" }, { name: "data", type: "document" }, { name: "metadata", type: "document" }],
   NodeInfo: [{ name: "id", type: "string" }, { name: "clientAddr", type: "string" }, { name: "peerAddr", type: "string" }, { name: "httpaddr", type: "string" }, { name: "region", type: "string" }, { name: "zone", type: "string" }, { name: "incarnation", type: "string" }, { name: "level", type: "uint32" }],
+  PipelineSource: [{ name: "collection", type: "string" }, { name: "own", type: "Document", list: true }],
   PlanOther: [{ name: "index", type: "string" }, { name: "how", type: "string" }, { name: "cost", type: "uint64" }, { name: "why", type: "string" }],
   PlanStep: [{ name: "depth", type: "uint32" }, { name: "what", type: "string" }, { name: "index", type: "string" }, { name: "expected", type: "uint64" }, { name: "rows", type: "uint64" }],
   Policy: [{ name: "kind", type: "string" }, { name: "version", type: "uint64" }, { name: "time", type: "uint64" }, { name: "body", type: "bytes" }],
@@ -294,6 +298,7 @@ export const layouts: Record<string, Field[]> = {
   RecoveryInfo: [{ name: "id", type: "string" }, { name: "time", type: "uint64" }, { name: "groups", type: "RecoveredGroup", list: true }, { name: "lost", type: "LostNode", list: true }],
   ReplicaInfo: [{ name: "group", type: "uint32" }, { name: "node", type: "string" }, { name: "generation", type: "uint64" }, { name: "leaving", type: "bool" }, { name: "joining", type: "bool" }],
   RequestID: [{ name: "time", type: "uint64" }, { name: "random", type: "bytes", size: 16 }],
+  SessionAggregateRequest: [{ name: "transaction", type: "RequestID" }, { name: "query", type: "AggregateRequest" }, { name: "sources", type: "PipelineSource", list: true }],
   SessionBeginReply: [{ name: "transaction", type: "RequestID" }, { name: "id", type: "RequestID" }, { name: "born", type: "uint64" }, { name: "attempt", type: "uint32" }],
   SessionBeginRequest: [{ name: "readOnly", type: "bool" }, { name: "atTime", type: "uint64" }, { name: "timeoutMillis", type: "uint32" }, { name: "idleMillis", type: "uint32" }, { name: "retry", type: "SessionBeginReply", nullable: true }],
   SessionEndRequest: [{ name: "transaction", type: "RequestID" }, { name: "token", type: "bytes" }],

@@ -1,9 +1,20 @@
 // Canonical msgpack (docs/documents.md). Servers reject any other encoding of a value, and general libraries produce some.
 
 import { concat, fromUtf8, toUtf8, viewOf } from "./bytes.js";
-import { Decimal, isObject, ObjectId, Opaque, PreciseDate, UUID } from "./values.js";
+import {
+  Decimal,
+  Double,
+  Extension,
+  fromBson,
+  isBson,
+  isObject,
+  ObjectId,
+  Opaque,
+  PreciseDate,
+  UUID,
+  unsupported,
+} from "./values.js";
 
-export const Extension = { Decimal: 1, ObjectId: 2, Binary: 3, Bson: 5, Date: 255 } as const;
 export const UUID_SUBTYPE = 4;
 export const NIL = 0xc0;
 
@@ -138,6 +149,8 @@ export class Writer {
       for (const element of value) this.value(element, depth + 1);
     } else if (isObject(value)) this.object(value, depth);
     else if (value instanceof Uint8Array) this.binary(value);
+    else if (value instanceof Double) this.float(Number(value));
+    else if (isBson(value)) this.value(fromBson(value), depth);
     else {
       const { extension, bytes } = toExtension(value);
       const fixed = [1, 2, 4, 8, 16].indexOf(bytes.length);
@@ -150,10 +163,14 @@ export class Writer {
 
   private number(n: number): void {
     if (Number.isSafeInteger(n)) this.integer(n);
-    else if (Number.isNaN(n)) this.int64(0xcb, 0x7ff8000000000000n);
+    else this.float(n);
+  }
+
+  private float(n: number): void {
+    if (Number.isNaN(n)) this.int64(0xcb, 0x7ff8000000000000n);
     else {
       this.tag(0xcb, 8);
-      this.view.setFloat64(this.length - 8, n);
+      this.view.setFloat64(this.length - 8, n + 0); // The sum turns -0 into 0.
     }
   }
 
@@ -183,7 +200,7 @@ export function toExtension(value: unknown): Opaque {
   if (value instanceof RegExp) {
     return new Opaque(Extension.Bson, toUtf8(`\x0b${value.source}\0${value.flags.replace(/[dg]/g, "")}`));
   }
-  if (!(value instanceof Date)) throw new TypeError(`${Object.prototype.toString.call(value)} cannot be stored`);
+  if (!(value instanceof Date)) throw unsupported(value);
   if (Number.isNaN(value.getTime())) throw new RangeError("a date is invalid");
   const bytes = new Uint8Array(12);
   const seconds = Math.floor(value.getTime() / 1000);
@@ -225,6 +242,8 @@ export class Reader {
     readonly bytes: Uint8Array,
     /** Returns every 64-bit integer as a bigint, not only those beyond 2^53. */
     private readonly useBigInt64 = false,
+    /** Returns a whole float as a Double. */
+    private readonly useDouble = false,
   ) {}
 
   peek(): number {
@@ -297,12 +316,17 @@ export class Reader {
     if (tag >= 0xe0) return tag - 0x100;
     if (tag === NIL) return null;
     if (tag === 0xc2 || tag === 0xc3) return tag === 0xc3;
-    if (tag === 0xcb) return viewOf(this.take(8)).getFloat64(0);
+    if (tag === 0xcb) return this.float();
     if (tag >= 0xcc && tag <= 0xd3) return this.integer(1 << (tag & 3), tag >= 0xd0);
     if (tag >= 0xc4 && tag <= 0xc6) return this.take(this.uint(1 << (tag - 0xc4))).slice();
     if (tag === 0xc1 || tag === 0xca) throw new RangeError(`unexpected type 0x${tag.toString(16)}`);
     const size = tag >= 0xd4 ? 1 << (tag - 0xd4) : this.uint(1 << (tag - 0xc7));
     return fromExtension(this.uint(1), this.take(size).slice());
+  }
+
+  private float(): number | Double {
+    const n = viewOf(this.take(8)).getFloat64(0);
+    return this.useDouble && Number.isSafeInteger(n) ? new Double(n) : n;
   }
 
   private integer(size: number, signed: boolean): number | bigint {

@@ -15,8 +15,16 @@ export interface TlsOptions {
 /** A secret, or a function that is called for each login. */
 export type Secret = string | (() => string | Promise<string>);
 
+/** A user with a password, or a token. */
+export interface Credentials {
+  user?: string;
+  password?: Secret;
+  /** An OIDC token or API key. A function is called again before its token expires. */
+  token?: Secret;
+}
+
 /** These options take precedence over those in the URL. */
-export interface ClientOptions {
+export interface ClientOptions extends Credentials {
   /** The time for all attempts of a call; 30 seconds by default. 0: no limit. */
   timeoutMs?: number;
   /** The time to connect to a node and log in; 5 seconds by default. */
@@ -29,16 +37,14 @@ export interface ClientOptions {
   name?: string;
   /** The nodes of this region get the queries, while one of them is connected. For idb:// URLs. */
   region?: string;
-  user?: string;
-  password?: Secret;
-  /** An OIDC token or API key. A function is called again before its token expires. */
-  token?: Secret;
   /** For idb:// URLs. */
   tls?: boolean | TlsOptions;
   /** For http:// URLs. The default is "websocket" if the runtime has one. "fetch" has no transactions or live queries. */
   transport?: "websocket" | "fetch";
   /** Reads every 64-bit integer as a bigint. By default, only those beyond ±2^53 are. */
   useBigInt64?: boolean;
+  /** Also reads a whole float as a `Double`, so that writing a document back keeps the type of every number. */
+  exactNumbers?: boolean;
 }
 
 export interface Config extends Omit<ClientOptions, "transport"> {
@@ -80,12 +86,19 @@ export function configure(urls: string | readonly string[], options: ClientOptio
     throw invalid("the option region needs an idb:// URL; over HTTP, list that region's nodes");
   if (!overHttp && options.transport) throw invalid("the option transport needs an http:// or https:// URL");
   if (!overHttp && !platform.tcp) throw invalid("this runtime has no TCP, so it needs an http:// or https:// URL");
-  if (!config.user !== (config.password === undefined)) throw invalid("a user needs a password, and a password a user");
-  if (config.user && config.token !== undefined) throw invalid("log in with either a password or a token");
-  if (config.user && config.transport === "fetch") throw invalid("a password needs TCP or a WebSocket; use a token");
+  if (config.exactNumbers && config.useBigInt64 === false) throw invalid("exactNumbers implies useBigInt64");
+  checkCredentials(config, config.transport);
   // Logging a client must not print its secrets.
-  for (const name of ["password", "token", "tls"]) Object.defineProperty(config, name, { enumerable: false });
+  for (const name of ["password", "token", "tls"]) {
+    Object.defineProperty(config, name, { enumerable: false, writable: true });
+  }
   return config;
+}
+
+export function checkCredentials({ user, password, token }: Credentials, transport: Config["transport"]): void {
+  if (!user !== (password === undefined)) throw invalid("a user needs a password, and a password a user");
+  if (user && token !== undefined) throw invalid("log in with either a password or a token");
+  if (user && transport === "fetch") throw invalid("a password needs TCP or a WebSocket; use a token");
 }
 
 /** Adds a URL to the configuration. Errors do not quote it, because it may contain a secret. */
@@ -93,21 +106,23 @@ function parseUrl(url: string, config: Config): void {
   const [, scheme = "idb", user, hosts = "", path = "", query = ""] =
     /^(?:(\w+):\/\/)?(?:([^@/?]*)@)?([^/?]*)([^?]*)(?:\?(.*))?$/s.exec(url.trim()) ?? [];
   if (!/^(idb|https?|wss?)$/.test(scheme)) throw invalid(`the scheme ${scheme} is not idb, http or https`);
-  if (/:|%3a/i.test(user ?? ""))
-    throw invalid("a password does not belong in a URL: use password_file or the option password");
   if (scheme === "idb" && path.length > 1) throw invalid("an idb:// URL has no path");
-  if (user) config.user = new URLSearchParams(`user=${user.replace(/[+&]/g, encodeURIComponent)}`).get("user") ?? "";
+  if (user) parseUser(user, config);
   for (const host of hosts.split(",").filter((host) => host.trim())) {
     const [, name, port] = /^\s*(\[[\da-f:.]+\]|[\w.-]+)(?::(\d+))?\s*$/i.exec(host) ?? [];
     if (!name || Number(port) < 1 || Number(port) > 65535) throw invalid("a host or port is invalid");
     if (scheme === "idb") config.seeds.push(`${name}:${port ?? 7400}`);
     else config.seeds.push(`${scheme.replace("ws", "http")}://${host.trim()}${path.replace(/\/$/, "")}/v1/native`);
   }
-  for (const [name, value] of new URLSearchParams(query)) {
+  const options = new URLSearchParams(query);
+  if (user?.includes(":") && options.has("password_file")) throw invalid("give either a password or password_file");
+  if (options.has("token") && options.has("token_file")) throw invalid("give either token or token_file");
+  for (const [name, value] of options) {
+    if (name.includes("@")) throw invalid("the user and password must be percent-encoded");
     if (name === "timeout") config.timeoutMs = parseDuration(name, value);
     else if (name === "connect_timeout") config.connectTimeoutMs = parseDuration(name, value);
     else if (name === "silence") config.silenceMs = parseDuration(name, value);
-    else if (name === "cluster" || name === "name" || name === "region") config[name] = value;
+    else if (name === "cluster" || name === "name" || name === "region" || name === "token") config[name] = value;
     else if (name === "password_file") config.password = () => readFile(value);
     else if (name === "token_file") config.token = () => readFile(value);
     else if (name === "tls" && /^(t|true|1|f|false|0)$/i.test(value)) config.tls = /^[t1]/i.test(value);
@@ -115,6 +130,15 @@ function parseUrl(url: string, config: Config): void {
     else if (name !== "connections") throw invalid(`the option ${name} is unknown or has an invalid value`);
     else if (value !== "1") throw invalid("this client has one connection per node, so connections must be 1");
   }
+}
+
+function parseUser(text: string, config: Config): void {
+  const decode = (part: string): string =>
+    new URLSearchParams(`part=${part.replace(/[+&]/g, encodeURIComponent)}`).get("part") ?? "";
+  const [user = "", ...password] = text.split(":");
+  config.user = decode(user);
+  if (config.user.includes(":")) throw invalid("a user name cannot have a colon");
+  if (password.length > 0) config.password = decode(password.join(":"));
 }
 
 const UNIT_MS: Record<string, number> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1000, m: 60_000, h: 3_600_000 };

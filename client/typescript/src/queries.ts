@@ -1,7 +1,7 @@
 // What a collection offers both inside and outside a transaction: queries, and writes by filter.
 
 import type { Draft } from "./codec.js";
-import { type Decoder, encode, encodeQuery, timestampOf } from "./documents.js";
+import { type Decoder, encode, encodeQuery, formatToken, parseToken, timestampOf } from "./documents.js";
 import { errorOf, hasCode } from "./errors.js";
 import { decodeId, newId } from "./id.js";
 import type * as wire from "./messages_gen.js";
@@ -15,6 +15,7 @@ import type {
   IdOf,
   Path,
   QueryOptions,
+  ReadOptions,
   Snapshot,
   Sort,
   Stored,
@@ -55,6 +56,43 @@ export interface FilterWriteResult<T> {
   upsertedId?: IdOf<T>;
   /** The commit timestamp; 0 in a transaction. */
   time: Timestamp;
+}
+
+export interface PageOptions<T> extends Omit<FindOptions<T>, "skip" | "limit" | "batchSize"> {
+  /** The most documents that the page can have. */
+  size: number;
+  /** From the previous page of the same query. */
+  cursor?: string;
+}
+
+export interface Page<R> {
+  documents: R[];
+  /** Continues the query in the same snapshot, in any process. It is undefined after the last page. */
+  cursor: string | undefined;
+}
+
+export type AggregateOptions = Pick<QueryOptions, keyof ReadOptions | "collation" | "let">;
+
+export function aggregateRequest(
+  collection: string,
+  pipeline: readonly Document[],
+  options: AggregateOptions,
+): Draft<wire.AggregateRequest> {
+  const writes = ["$out", "$merge"].some((stage) => pipeline.at(-1)?.[stage]);
+  return {
+    collection,
+    pipeline: encode(pipeline, Code.BadQuery),
+    let: encodeQuery(options.let),
+    collation: encodeQuery(options.collation),
+    atTime: timestampOf(options.at),
+    job: writes ? newId() : "",
+  };
+}
+
+export function aggregateCursor<R>(decoder: Decoder, run: () => Promise<wire.AggregatePage[]>): Cursor<R> {
+  return new Cursor(async function* () {
+    for (const { results, time } of await run()) yield { documents: decoder.value<R[]>(results) ?? [], time };
+  });
 }
 
 export function findRequest<T>(filter: Filter<T>, options: FindOptions<T>): Draft<wire.FindRequest> {
@@ -135,6 +173,20 @@ export class Queries<T> {
       if (request.limit) request.limit = Number(request.limit) - count;
       pages = await this.executor.query(request, options);
     }
+  }
+
+  /** Returns one page of a query. For the next, repeat the query with the page's cursor. */
+  async findPage<R = Stored<T>>(filter: Filter<T>, options: PageOptions<T>): Promise<Page<R>> {
+    if (!(options.size >= 1)) throw errorOf(Code.BadRequest, "the size of a page must be at least 1");
+    const cursor = parseToken(options.cursor ?? "", "cursor");
+    const request = { ...findRequest(filter, options), collection: this.name, maxDocs: options.size, cursor };
+    const response = this.executor.query(request, options);
+    const pages: wire.FindPage[] = await (options.cursor ? response : response.catch(unlessMissing));
+    const next = pages.at(-1)?.cursor;
+    return {
+      documents: pages.flatMap(({ docs, shown }) => docs.map((one) => this.executor.decoder.document<R>(one, shown))),
+      cursor: next?.length ? formatToken(next) : undefined,
+    };
   }
 
   async findOne<R = Stored<T>>(filter: Filter<T> = {}, options: Omit<FindOptions<T>, "limit"> = {}): Promise<R | null> {

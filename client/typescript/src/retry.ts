@@ -39,9 +39,14 @@ export class Clock {
     if (time > this.lastCommit) this.lastCommit = time;
   }
 
+  /** The estimate of the cluster's time, or before any observation the local time. */
+  get now(): bigint {
+    return BigInt(Math.floor(this.offsetMs === -Infinity ? Date.now() : this.offsetMs + performance.now())) << 16n;
+  }
+
   /** Needs an earlier observation, which every Hello provides. */
   newRequestId(): RequestID {
-    return { time: BigInt(Math.floor(this.offsetMs + performance.now())) << 16n, random: randomBytes(16) };
+    return { time: this.now, random: randomBytes(16) };
   }
 }
 

@@ -27,6 +27,7 @@ export interface Platform {
 export const HEADER_SIZE = 20;
 export const Flag = { Response: 1, More: 2, Error: 4 } as const;
 const MAX_FRAME = 20 << 20;
+const PROBE_TIMEOUT_MS = 3000;
 const HTTP_CODES: Record<number, number> = { 401: Code.NotLoggedIn, 403: Code.NotAllowed };
 
 /** Splits a byte stream into frames, including their headers. */
@@ -60,13 +61,33 @@ export class FrameParser {
   }
 }
 
+/** Asks whether the node denies this page's origin, which a browser reports like an unreachable node. */
+async function originDenial(url: string): Promise<Error | undefined> {
+  if (!globalThis.location) return undefined;
+  try {
+    const response = await fetch(url, { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) });
+    const { code, detail } = await response.json();
+    return code === Code.NotAllowed ? errorOf(code, `${location.origin}: ${detail}`) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
 export function openWebSocket(url: string, receiver: Receiver): Socket {
   const socket = new WebSocket(url.replace("http", "ws"));
   const early: Uint8Array<ArrayBuffer>[] = [];
   socket.binaryType = "arraybuffer";
-  socket.onopen = () => socket.send(concat(early));
+  socket.onopen = () => {
+    socket.onerror = () => receiver.close("the WebSocket failed");
+    socket.send(concat(early));
+  };
   socket.onmessage = (event) => receiver.receive(new Uint8Array(event.data));
-  socket.onerror = () => receiver.close("the WebSocket failed (check the address, and the node's CORS origins)");
+  socket.onerror = async () => {
+    socket.onclose = null;
+    receiver.close(
+      (await originDenial(url)) ?? "the WebSocket failed (check the address, and the node's CORS origins)",
+    );
+  };
   socket.onclose = () => receiver.close("the WebSocket was closed");
   return {
     send: (bytes) => (socket.readyState === socket.CONNECTING ? early.push(bytes) : socket.send(bytes)),
@@ -88,7 +109,11 @@ export function openFetch(url: string, token: () => Promise<string | undefined>,
       "Content-Type": "application/vnd.idb.frames",
       ...(bearer && { Authorization: `Bearer ${bearer}` }),
     };
-    const response = await fetch(url, { method: "POST", headers, body, signal: controller.signal });
+    const response = await fetch(url, { method: "POST", headers, body, signal: controller.signal }).catch(
+      async (error) => {
+        throw (first && (await originDenial(url))) || error;
+      },
+    );
     if (!response.ok || !response.body) {
       const problem = `HTTP ${response.status}: ${(await response.text()).slice(0, 300)}`;
       throw errorOf(HTTP_CODES[response.status] ?? Code.Unavailable, problem);

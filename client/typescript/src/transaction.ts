@@ -10,7 +10,14 @@ import { decodeId, encodeId } from "./id.js";
 import type * as wire from "./messages_gen.js";
 import { Code, Kind } from "./messages_gen.js";
 import { Operation } from "./operation.js";
-import { type Executor, Queries } from "./queries.js";
+import {
+  type AggregateOptions,
+  aggregateCursor,
+  aggregateRequest,
+  type Cursor,
+  type Executor,
+  Queries,
+} from "./queries.js";
 import { isTransient } from "./retry.js";
 import { type AnyEvent, type NewEvent, StreamWriter } from "./streams.js";
 import type {
@@ -204,6 +211,12 @@ export class TransactionCollection<T> extends Queries<T> {
     const [{ error, doc }] = await this.call(Kind.SessionGet, request, options);
     if (error && error.code !== Code.NotFound) throw fromResponse(error);
     return error ? null : this.executor.decoder.document(doc);
+  }
+
+  /** Runs a pipeline without `$out` and `$merge`. */
+  aggregate<R = Document>(pipeline: readonly Document[], options: Omit<AggregateOptions, "at"> = {}): Cursor<R> {
+    const query = aggregateRequest(this.name, pipeline, options);
+    return aggregateCursor(this.executor.decoder, () => this.call(Kind.SessionAggregate, { query }, options));
   }
 
   /** Returns the document's ID. */

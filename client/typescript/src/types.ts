@@ -1,13 +1,13 @@
 // The types of documents, filters and updates, and the options and results that several modules share.
 
-import type { Decimal, ObjectId, Opaque, UUID } from "./values.js";
+import type { Decimal, Double, ObjectId, Opaque, UUID } from "./values.js";
 
 /** A commit or read timestamp: Unix milliseconds times 65,536, plus a counter. As decimal text it is a commit token. */
 export type Timestamp = bigint;
 
 export type Document = Record<string, unknown>;
 
-type Scalar = string | number | bigint | boolean | Date | Uint8Array | Decimal | ObjectId | UUID | Opaque;
+type Scalar = string | number | bigint | boolean | Date | Uint8Array | Decimal | Double | ObjectId | UUID | Opaque;
 
 /** The type of a collection's IDs: string, unless the document type declares `_id`. */
 export type IdOf<T> = string extends keyof T
@@ -50,7 +50,7 @@ export type ValueAt<T, P> = P extends `${infer K}.${infer Rest}` ? ValueAt<Child
 
 export type ElementOf<V> = V extends readonly (infer E)[] ? E : V;
 type Operand<V> = V | ElementOf<V> | null | (Extract<ElementOf<V>, string> extends never ? never : RegExp);
-type Numeric = number | bigint | Decimal;
+type Numeric = number | bigint | Decimal | Double;
 
 type Operators<V> = { [K in "$eq" | "$ne" | "$gt" | "$gte" | "$lt" | "$lte"]?: Operand<V> } & {
   [K in "$in" | "$nin" | "$all"]?: readonly Operand<V>[];

@@ -1,6 +1,8 @@
 // The document values that JavaScript lacks.
 
-import { fromHex, toHex, viewOf } from "./bytes.js";
+import { concat, fromHex, toHex, viewOf } from "./bytes.js";
+
+export const Extension = { Decimal: 1, ObjectId: 2, Binary: 3, Bson: 5, Date: 255 } as const;
 
 const EXPONENT_BIAS = 6176;
 const MAX_EXPONENT = 6111;
@@ -61,6 +63,14 @@ function parseDecimal(text: string): Uint8Array {
     throw new RangeError(`${text} does not fit a decimal128 without rounding`);
   }
   return toBytes(sign | (BigInt(exponent + EXPONENT_BIAS) << 113n) | BigInt(digits));
+}
+
+/** A number that is stored as a float, even if it is whole. */
+export class Double extends Number {
+  // Without a member of its own, the type would accept any number.
+  get [Symbol.toStringTag](): "Double" {
+    return "Double";
+  }
 }
 
 /** MongoDB's 12-byte identifier. */
@@ -129,5 +139,49 @@ function sized(bytes: Uint8Array, length: number, what: string): Uint8Array {
 /** Reports whether a value is stored as an object of its own fields. */
 export function isObject(value: unknown): value is Record<string, unknown> {
   if (Object.prototype.toString.call(value) !== "[object Object]") return false;
-  return !(value instanceof Decimal || value instanceof ObjectId || value instanceof UUID || value instanceof Opaque);
+  const prototype = Object.getPrototypeOf(value);
+  if (prototype === Object.prototype || prototype === null || Object.getPrototypeOf(prototype) === null) return true;
+  return !(value instanceof Opaque) && hasDataFields(value as Record<string, unknown>, prototype);
+}
+
+/** An instance's fields are not its data if it stands for a scalar, or keeps all its state private. */
+function hasDataFields(instance: Record<string, unknown>, prototype: object): boolean {
+  if ("_bsontype" in instance) return false;
+  if (Object.keys(instance).length === 0) return Object.getOwnPropertyNames(prototype).length <= 1;
+  return typeof instance.toJSON !== "function" || typeof instance.toJSON() === "object";
+}
+
+/** A value of MongoDB's driver. */
+interface Bson {
+  _bsontype: unknown;
+}
+
+export function isBson(value: unknown): value is Bson {
+  return typeof value === "object" && value !== null && "_bsontype" in value && !isObject(value);
+}
+
+export function fromBson(value: Bson): unknown {
+  switch (value._bsontype) {
+    case "ObjectId":
+      return new ObjectId(String(value));
+    case "Decimal128":
+      return new Decimal(String(value));
+    case "Long":
+      return BigInt(String(value));
+    case "Int32":
+      return Number(value);
+    case "Double":
+      return new Double(value);
+    case "Binary": {
+      const binary = value as unknown as { buffer: Uint8Array; position: number; sub_type: number };
+      const bytes = binary.buffer.subarray(0, binary.position);
+      return binary.sub_type ? new Opaque(Extension.Binary, concat([Uint8Array.of(binary.sub_type), bytes])) : bytes;
+    }
+  }
+  throw unsupported(value);
+}
+
+export function unsupported(value: unknown): TypeError {
+  const name = value?.constructor?.name || typeof value;
+  return new TypeError(`[object ${name}] cannot be stored (convert it to a plain object or a supported value)`);
 }

@@ -384,6 +384,29 @@ test("the browser build imports nothing from Node", async () => {
   assert.ok(files.has("cluster.js"));
 });
 
+test("one live query over the limit does not end the others", async (t) => {
+  const client = new Client(node.httpUrl);
+  t.after(() => client.close());
+  const queries = Array.from({ length: 10_001 }, () => client.collection("crowded").live());
+  for (const query of queries) query.subscribe(() => {});
+  await assert.rejects(queries.at(-1).ready(), { code: Code.TooManyItems });
+  const { time } = await db.collection("crowded").put("a", {});
+  assert.deepEqual(ids((await queries[0].ready({ notBefore: time })).documents), ["a"]);
+  assert.equal(queries.filter((query) => query.error).length, 1);
+});
+
+test("a transaction whose pipeline reads a view runs again if the view is dropped", async () => {
+  await db.collection("viewed").put("a", {});
+  await run(IDB, ["view", "create", "aview", "viewed", "[]", "--addr", node.url]);
+  const counts = [];
+  await db.transaction(async (tx) => {
+    counts.push((await tx.collection("aview").aggregate([]).toArray()).length);
+    if (counts.length === 1) await run(IDB, ["view", "drop", "aview", "--addr", node.url]);
+    await tx.collection("viewed").put("b", {});
+  });
+  assert.deepEqual(counts, [1, 0]);
+});
+
 // This test comes last, because the cluster then requires a login.
 test("passwords and tokens", async () => {
   const cli = (...args) => run(IDB, [...args, "--addr", node.url], { env });

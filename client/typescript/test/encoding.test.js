@@ -160,6 +160,43 @@ test("values that would be altered are rejected", () => {
   assert.deepEqual(decode(encode({ a: undefined, b: [undefined] }, 102)), { b: [null] });
 });
 
+test("an instance of a class is converted, stored as its fields, or rejected", async () => {
+  const bson = await import("mongodb");
+  const sdk = await import("impossibledb");
+  const [id, uuid] = [new bson.ObjectId(), new bson.UUID()];
+  class Point {
+    x = 1;
+  }
+  class Money {
+    #cents = 5;
+    get cents() {
+      return this.#cents;
+    }
+  }
+  class Day {
+    internal = 1;
+    toJSON() {
+      return "2026-01-01";
+    }
+  }
+  for (const value of [new Money(), new Day(), new bson.Timestamp(1n), new bson.Code("x")]) {
+    assert.throws(() => encode({ value }, 102), { code: 102, message: new RegExp(value.constructor.name) });
+  }
+  for (const [foreign, own] of [
+    [id, new sdk.ObjectId(String(id))],
+    [uuid, new sdk.UUID(String(uuid))],
+    [new bson.Decimal128("19.90"), new Decimal("19.90")],
+    [new bson.Long(5), 5n],
+    [new bson.Int32(5), 5],
+    [new bson.Double(5), new sdk.Double(5)],
+    [new bson.Binary(Uint8Array.of(1)), Uint8Array.of(1)],
+    [new Point(), { x: 1 }],
+  ]) {
+    assert.deepEqual(encode([foreign], 102), encode([own], 102));
+    assert.deepEqual(encode(sdk.fromExtendedJson(sdk.toExtendedJson(foreign)), 102), encode(own, 102));
+  }
+});
+
 test("URLs", () => {
   const config = configure("idb://a%40b@db1,[::1]:7410/?timeout=1m1.5s&password_file=p&tls_ca=ca.pem&name=x", {
     name: "y",
@@ -171,7 +208,14 @@ test("URLs", () => {
     "http://b:1/v1/native",
   ]);
   const options = ["timeout=5", "tls=maybe", "connections=2", "colour=red"].map((option) => `idb://a/?${option}`);
-  const secrets = ["idb://ada:secret@a", "idb://ada:secret/x@a", "ada:secret?secret@a"];
+  const secrets = [
+    "idb://ada:secret@a:0",
+    "idb://ada:1?secret@a",
+    "idb://ada:secret@a?password_file=p",
+    "a?token=secret&token_file=t",
+    "idb://ada:secret/x@a",
+    "ada:secret?secret@a",
+  ];
   for (const url of [
     "",
     undefined,

@@ -1,13 +1,16 @@
 // The hooks, rendered by React against a real node.
 // biome-ignore-all lint/correctness/noComponentHookFactories: each test defines its components once.
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { Component, createElement as h, StrictMode, Suspense } from "react";
 import { renderToString } from "react-dom/server";
 import { Client, Code, Decimal } from "../dist/index.js";
 import * as idb from "../dist/react/index.js";
+import { keyOf } from "../dist/react/query.js";
+import { Store } from "../dist/react/store.js";
 import { createRoot, hydrateRoot, until, window } from "./dom.js";
-import { startNode } from "./support.js";
+import { IDB, run, startNode } from "./support.js";
 
 let node;
 let db; // Another user, or the application's server.
@@ -26,8 +29,7 @@ const provide = (client, child) => h(StrictMode, null, h(idb.DatabaseProvider, {
 const show = (documents) => documents?.map((document) => `${document._id}=${document.n}`).join(" ") ?? "loading";
 
 /** Renders with a client of its own, over a WebSocket. With `html`, it hydrates. */
-function render(t, child, html) {
-  const client = new Client(node.httpUrl);
+function render(t, child, html, client = new Client(node.httpUrl)) {
   const container = window.document.createElement("div");
   const errors = [];
   const options = { onCaughtError() {}, onRecoverableError: (error) => errors.push(error) };
@@ -228,4 +230,88 @@ test("updateMany rejects a replacement, also in a transaction", async () => {
     { code: Code.BadUpdate },
   );
   assert.equal((await users.get("a")).n, 1);
+});
+
+test("a skipped query sends nothing", async (t) => {
+  await db.collection("skipped").put("a", { n: 1 });
+  function View({ id }) {
+    const { data, error } = idb.useQuery(id ? { collection: "skipped" } : idb.skipToken);
+    const one = idb.useDocument("skipped", id ?? idb.skipToken);
+    return `${show(data)} ${one.data?.n} ${error ?? one.error}`;
+  }
+  const view = render(t, h(View));
+  await view.shows("loading undefined undefined");
+  assert.equal(view.client.state, "idle");
+  view.update(h(View, { id: "a" }));
+  await view.shows("a=1 1 undefined");
+});
+
+test("pages stay live, and stay visible while the next one loads", async (t) => {
+  const items = db.collection("paged");
+  for (const n of [1, 2, 3]) await items.put(`d${n}`, { n });
+  const renders = [];
+  function View({ order }) {
+    const state = idb.usePaginatedQuery({ collection: "paged", sort: { n: order } }, { pageSize: 2 });
+    renders.push(state);
+    return `${show(state.data)} ${state.hasMore}`;
+  }
+  const view = render(t, h(View, { order: 1 }));
+  await view.shows("d1=1 d2=2 true");
+  renders.splice(0).at(-1).loadMore();
+  await view.shows("d1=1 d2=2 d3=3 false");
+  assert.ok(renders.every(({ data }) => data.length >= 2) && renders.some(({ isLoading }) => isLoading));
+  for (const n of [0, 4]) await items.put(`d${n}`, { n });
+  await view.shows("d0=0 d1=1 d2=2 d3=3 true");
+  view.update(h(View, { order: -1 }));
+  await view.shows("d4=4 d3=3 true");
+});
+
+test("a write wakes only the hooks that it affects", async (t) => {
+  const store = new Store(db);
+  const seen = { a: [], b: [] };
+  for (const id of ["a", "b"]) {
+    const key = keyOf(idb.documentQuery("woken", id));
+    t.after(store.subscribe(key, undefined, () => seen[id].push(show(store.documents(key)))));
+    await until(() => assert.equal(seen[id].at(-1), ""));
+  }
+  seen.b = [];
+  await db.collection("woken").put("a", { n: 1 });
+  await until(() => assert.equal(seen.a.at(-1), "a=1"));
+  assert.deepEqual(seen.b, []);
+});
+
+test("hooks follow a login, and a logout also removes preloaded and optimistic data", async (t) => {
+  const secured = await startNode();
+  t.after(secured.stop);
+  const ada = { user: "ada", password: "a test password" };
+  const file = `${secured.directory}/password`;
+  writeFileSync(file, ada.password);
+  await run(IDB, ["put", "notes", "a", '{"n": 1}', "--addr", secured.url]);
+  await run(IDB, ["user", "create", "ada", "--role=admin", "--password-file", file, "--addr", secured.url]);
+  const client = new Client(secured.httpUrl);
+  await assert.rejects(client.listCollections(), /client\.login/);
+  const preloaded = await client.asUser(ada, (user) => idb.preload(user, { collection: "notes" }));
+  let mutation;
+  function View() {
+    const { data, error } = idb.useQuery(preloaded);
+    mutation = idb.useMutation(() => gate().opened, {
+      optimistic: (cache) => cache.update(preloaded, (all) => [...all, { _id: "b", n: 2 }]),
+    });
+    return `${show(data)}, ${show(idb.useQuery({ collection: "notes", limit: 1 }).data)}, ${error?.name}`;
+  }
+  const view = render(t, h(View), undefined, client);
+  await view.shows("a=1, loading, AuthError");
+  await client.login(ada);
+  await view.shows("a=1, a=1, undefined");
+  mutation.mutate();
+  await view.shows("a=1 b=2, a=1, undefined");
+  client.logout();
+  await view.shows(", loading, AuthError");
+  await client.login(ada);
+  await view.shows("a=1, a=1, undefined");
+
+  const pending = assert.rejects(client.collection("notes").deleteMany({}), /user changed/);
+  await client.login(ada);
+  await pending;
+  assert.equal(await client.collection("notes").count(), 1);
 });

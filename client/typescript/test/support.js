@@ -1,37 +1,14 @@
-import { execFile, spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
-import { createInterface } from "node:readline";
-import { PassThrough } from "node:stream";
+import { execFile } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { resolve } from "node:path";
 import { promisify } from "node:util";
+import { startTestServer } from "../dist/testing.js";
 
 export const IDB = resolve(process.env.IDB ?? "../../bin/idb");
 
 /** Starts `idb dev` on free ports. `url` is its native address, and `httpUrl` that of its first HTTP port. */
-export async function startNode(...flags) {
-  const directory = mkdtempSync(join(tmpdir(), "idb-test-"));
-  const child = spawn(IDB, ["dev", "--shards=3", "--port", "0", "--data", directory, ...flags], {
-    env: {},
-    stdio: ["ignore", "pipe", "pipe"],
-  });
-  await once(child, "spawn");
-  const exited = once(child, "exit");
-  const stop = async () => {
-    child.kill("SIGKILL");
-    await exited;
-    rmSync(directory, { recursive: true, force: true });
-  };
-  let output = "";
-  for await (const line of createInterface({ input: child.stderr.pipe(child.stdout.pipe(new PassThrough())) })) {
-    output += `${line}\n`;
-    const addresses = /clients connect to (\S+)/.exec(output)?.[1];
-    const httpUrl = /https?:\/\/[\w.]+:\d+/.exec(output)?.[0];
-    if (addresses && httpUrl) return { url: `idb://${addresses}`, httpUrl, directory, stop };
-  }
-  await stop();
-  throw new Error(`idb dev did not start: ${output}`);
+export function startNode(...flags) {
+  return startTestServer({ binary: IDB, flags: ["--shards=3", ...flags] });
 }
 
 /** Returns a seeded generator of integers below its argument. */

@@ -6,9 +6,9 @@ import type { Collection } from "../collection.js";
 import { type Decoder, encode } from "../documents.js";
 import { errorOf } from "../errors.js";
 import { Code } from "../messages_gen.js";
-import { Extension, Reader, setField, Writer } from "../msgpack.js";
+import { Reader, setField, Writer } from "../msgpack.js";
 import type { Document } from "../types.js";
-import { isObject, Opaque } from "../values.js";
+import { Extension, isObject, Opaque } from "../values.js";
 import { type DataKey, keyIdOf } from "./cipher.js";
 import { type FieldEncryptionOptions, type KeyDocument, KeyVault } from "./vault.js";
 

@@ -10,7 +10,16 @@ import {
   useSyncExternalStore,
 } from "react";
 import type { Client, Document, IdOf, Stored } from "../index.js";
-import { documentQuery, errorOfKey, keyOf, type Preloaded, type Query, snapshotOf } from "./query.js";
+import {
+  documentQuery,
+  errorOfKey,
+  keyOf,
+  type Preloaded,
+  type Query,
+  type SkipToken,
+  skipToken,
+  snapshotOf,
+} from "./query.js";
 import { Store } from "./store.js";
 
 // The stores belong to the clients, because React discards the state of a tree that suspends before it mounts.
@@ -53,21 +62,23 @@ export interface QueryState<D> {
 
 /** Subscribes to a query. `data` is undefined until the first result arrives, unless the query was preloaded. */
 export function useQuery<T>(preloaded: Preloaded<T>): QueryState<readonly Stored<T>[]>;
-export function useQuery<T = Document>(query: Query<T> | Preloaded<T>): QueryState<readonly Stored<T>[] | undefined>;
-export function useQuery<T>(source: Query<T> | Preloaded<T>): QueryState<readonly unknown[] | undefined> {
+export function useQuery<T = Document>(
+  query: Query<T> | Preloaded<T> | SkipToken,
+): QueryState<readonly Stored<T>[] | undefined>;
+export function useQuery<T>(source: Query<T> | Preloaded<T> | SkipToken): QueryState<readonly unknown[] | undefined> {
   const store = useStore();
-  const key = keyOf(source);
-  const result = "result" in source ? source.result : undefined;
+  const key = source === skipToken ? "" : keyOf(source);
+  const result = source !== skipToken && "result" in source ? source.result : undefined;
   const initial = useMemo(() => (result === undefined ? undefined : snapshotOf(result)), [result]);
   const invalid = useMemo(() => errorOfKey(key), [key]);
   const subscribe = useCallback(
-    (listener: () => void) => (invalid ? () => {} : store.subscribe(key, initial, listener)),
+    (listener: () => void) => (invalid || !key ? () => {} : store.subscribe(key, initial, listener)),
     [store, key, initial, invalid],
   );
   // The server renders only what was preloaded. It never reads the store, which its requests could share.
   const data = useSyncExternalStore(
     subscribe,
-    () => store.documents(key) ?? initial?.documents,
+    () => store.documents(key) ?? (initial && store.preloaded(initial)),
     () => initial?.documents,
   );
   const error = useSyncExternalStore(
@@ -98,9 +109,16 @@ export function useSuspenseQuery<T = Document>(source: Query<T> | Preloaded<T>):
 }
 
 /** Subscribes to one document. `data` is null if it does not exist, and undefined while it is loading. */
-export function useDocument<T = Document>(collection: string, id: IdOf<T>): QueryState<Stored<T> | null | undefined>;
+export function useDocument<T = Document>(
+  collection: string,
+  id: IdOf<T> | SkipToken,
+): QueryState<Stored<T> | null | undefined>;
 export function useDocument<T>(preloaded: Preloaded<T>): QueryState<Stored<T> | null>;
-export function useDocument<T>(source: string | Preloaded<T>, id?: IdOf<T>): QueryState<Stored<T> | null | undefined> {
-  const { data, error } = useQuery(typeof source === "string" ? documentQuery<T>(source, id as IdOf<T>) : source);
+export function useDocument<T>(
+  source: string | Preloaded<T>,
+  id?: IdOf<T> | SkipToken,
+): QueryState<Stored<T> | null | undefined> {
+  const query = typeof source === "string" ? documentQuery<T>(source, id as IdOf<T>) : source;
+  const { data, error } = useQuery(id === skipToken ? skipToken : query);
   return { data: data && (data[0] ?? null), error };
 }

@@ -24,8 +24,13 @@ export interface Query<T = Document> {
   filter?: Filter<T>;
   sort?: Sort<T>;
   projection?: Document;
+  skip?: number;
   limit?: number;
 }
+
+/** In place of a query or an ID, makes a hook send nothing and return no data. */
+export const skipToken: unique symbol = Symbol.for("impossibledb.skipToken");
+export type SkipToken = typeof skipToken;
 
 /** A query with its result, as strings that any framework can send from the server to the browser. */
 export interface Preloaded<T = Document> {
@@ -70,14 +75,14 @@ const INVALID = "!";
 /** The text that identifies a query. `queryOf` reverses it, unless `errorOfKey` returns an error. */
 export function keyOf<T>(source: Query<T> | Preloaded<T>): string {
   if ("key" in source) return source.key;
-  const { collection, filter = {}, sort, projection, limit } = source;
+  const { collection, filter = {}, sort, projection, skip, limit } = source;
   try {
     // JSON would omit an undefined condition, and the filter would match more than intended.
     for (const part of [filter, sort, projection]) encodeQuery(part);
   } catch (error) {
     return INVALID + messageOf(error);
   }
-  const fields = Object.entries({ collection, filter, sort, projection, limit });
+  const fields = Object.entries({ collection, filter, sort, projection, skip, limit });
   return encode(Object.fromEntries(fields.filter(([, value]) => value !== undefined)));
 }
 

@@ -15,6 +15,9 @@ interface Entry {
   live: LiveQuery<Stored<Document>>;
   unsubscribe: () => void;
   users: number;
+  listeners: Set<() => void>;
+  /** What the result was made of when the listeners were last called. */
+  notified: unknown[];
   expiry?: ReturnType<typeof setTimeout>;
   loading?: Promise<void>;
   /** The last result of `documents`, and its inputs. React needs the same array while nothing changes. */
@@ -22,6 +25,8 @@ interface Entry {
 }
 
 interface PendingWrite {
+  /** That of the live set when the write began. It changes with the user. */
+  discardedUntil: Timestamp;
   /** All results from before the write was sent. */
   before: Map<string, Result>;
   edits: { key: string; edit: Edit }[];
@@ -34,6 +39,8 @@ const KEEP_UNUSED_MS = 10_000;
 // A failed query stays only until React has rendered the error, so that a retry runs it again.
 const KEEP_FAILED_MS = 500;
 
+const NO_DOCUMENTS: Documents = [];
+
 /**
  * The live queries of one client, with optimistic updates on top.
  *
@@ -43,7 +50,6 @@ const KEEP_FAILED_MS = 500;
 export class Store {
   readonly client: Client;
   readonly #entries = new Map<string, Entry>();
-  readonly #listeners = new Set<() => void>();
   #writes: PendingWrite[] = [];
   #scheduled = false;
 
@@ -54,9 +60,9 @@ export class Store {
   /** Runs a query until the returned function is called. `initial` is a result to start from. */
   subscribe(key: string, initial: Result | undefined, listener: () => void): () => void {
     const entry = this.#retain(key, initial);
-    this.#listeners.add(listener);
+    entry.listeners.add(listener);
     return () => {
-      this.#listeners.delete(listener);
+      entry.listeners.delete(listener);
       this.#release(key, entry);
     };
   }
@@ -66,7 +72,10 @@ export class Store {
     const loading = this.#entries.get(key)?.loading;
     if (loading) return loading;
     const entry = this.#retain(key, undefined);
-    const release = (): void => this.#release(key, entry);
+    const release = (): void => {
+      entry.loading = undefined; // A change of the user discards the result.
+      this.#release(key, entry);
+    };
     entry.loading = entry.live.ready({ timeoutMs: 0 }).then(release, release);
     return entry.loading;
   }
@@ -75,13 +84,16 @@ export class Store {
     return this.#entries.get(key)?.live.error;
   }
 
+  /** The documents of a preloaded result, or none if it may be that of an earlier user. */
+  preloaded({ documents, time }: Result): Documents {
+    return time > this.client.liveSet.discardedUntil ? documents : NO_DOCUMENTS;
+  }
+
   documents(key: string): Documents | undefined {
     const entry = this.#entries.get(key);
     const base = this.#base(key);
     if (!entry || !base) return undefined;
-    const edits = this.#writes
-      .filter((write) => write.time === undefined || write.time > base.time)
-      .flatMap((write) => write.edits.filter((one) => one.key === key).map((one) => one.edit));
+    const edits = this.#edits(key, base);
     if (entry.view?.base !== base.documents || !sameElements(entry.view.edits, edits)) {
       const documents = edits.reduce((result, edit) => edit(result), base.documents);
       entry.view = { base: base.documents, edits, documents };
@@ -91,7 +103,7 @@ export class Store {
 
   /** Runs a write. Its optimistic edits are shown until the results include it, or until it fails. */
   async mutate<R>(run: () => Promise<R>, optimistic: (cache: OptimisticCache) => void): Promise<R> {
-    const write: PendingWrite = { before: new Map(), edits: [] };
+    const write: PendingWrite = { before: new Map(), edits: [], discardedUntil: this.client.liveSet.discardedUntil };
     for (const [key, { live }] of this.#entries) {
       if (live.current) write.before.set(key, live.current);
     }
@@ -124,11 +136,25 @@ export class Store {
     return oldest?.before.get(key) ?? this.#entries.get(key)?.live.current;
   }
 
+  #edits(key: string, base: Result): Edit[] {
+    return this.#writes
+      .filter((write) => write.time === undefined || write.time > base.time)
+      .flatMap((write) => write.edits.filter((one) => one.key === key).map((one) => one.edit));
+  }
+
   #notify(): void {
+    const { discardedUntil } = this.client.liveSet;
+    this.#writes = this.#writes.filter((write) => write.discardedUntil === discardedUntil);
     this.#writes = this.#writes.filter(
       ({ time, edits }) => time === undefined || edits.some(({ key }) => time > (this.#base(key)?.time ?? time)),
     );
-    for (const listener of this.#listeners) listener();
+    for (const [key, entry] of this.#entries) {
+      const base = this.#base(key);
+      const inputs = [entry.live.error, base?.documents, ...(base ? this.#edits(key, base) : [])];
+      if (sameElements(entry.notified, inputs)) continue;
+      entry.notified = inputs;
+      for (const listener of entry.listeners) listener();
+    }
   }
 
   #retain(key: string, initial: Result | undefined): Entry {
@@ -136,7 +162,7 @@ export class Store {
     if (!entry) {
       const { collection, filter, ...options } = queryOf(key);
       const live = this.client.collection(collection).live(filter, { ...options, initial });
-      entry = { live, unsubscribe: live.subscribe(this.#onDelivery), users: 0 };
+      entry = { live, unsubscribe: live.subscribe(this.#onDelivery), users: 0, listeners: new Set(), notified: [] };
       this.#entries.set(key, entry);
     }
     clearTimeout(entry.expiry);

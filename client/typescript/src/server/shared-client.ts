@@ -24,10 +24,14 @@ export function sharedClient(url: string, options: sdk.ClientOptions = {}): sdk.
   const found = open.find((shared) => shared.identity.every((part, i) => part === identity[i]));
   if (found) return found.client;
   if (open.filter((shared) => shared.identity[0] === url).length >= MAX_CLIENTS_PER_URL) {
-    const advice = "for a request's own token, create a Client and close it";
+    const advice = "for a request's own token, use asUser, or create a Client and close it";
     throw errorOf(sdk.Code.BadRequest, `sharedClient has ${MAX_CLIENTS_PER_URL} clients for this URL (${advice})`);
   }
   const client = new sdk.Client(url, options);
+  // login() calls this too. It would change the user of all other requests.
+  client.logout = () => {
+    throw errorOf(sdk.Code.BadRequest, "a shared client cannot change its user (use asUser)");
+  };
   scope[CLIENTS] = [...open, { identity, client }];
   return client;
 }
