@@ -130,6 +130,25 @@ class Adapter:
         if "masterKeys" in request:
             return await self.encrypted(collection, request)
         match request["op"]:
+            case "login":
+                await done(self.client.login(**options(request, "user", "password", "token")))
+            case "logout":
+                await done(self.client.logout())
+            case "findAs":
+                other = self.client.as_user(**options(request, "user", "password", "token"))
+                try:
+                    return await done(other.collection(name).find(request["filter"]).to_list())
+                finally:
+                    await done(other.close())
+            case "writeBack":
+                document = await done(collection.get(request["id"]))
+                await done(collection.put(document.id, document))
+            case "pages":
+                query = options(request, "filter", "sort", "size")
+                pages = [await done(collection.find_page(**query))]
+                while pages[-1].cursor:
+                    pages.append(await done(collection.find_page(**query, cursor=pages[-1].cursor)))
+                return [[document.id for document in page.documents] for page in pages]
             case "bulk":
                 try:
                     results = await done(collection.bulk_write(map(bulk_item, request["writes"])))
@@ -144,7 +163,8 @@ class Adapter:
                 versions = await done(collection.history(request["id"]).to_list())
                 return [{"version": version.version, "body": version.data} for version in versions]
             case "createIndex":
-                await done(collection.create_index(request["keys"], **options(request, "name", "unique")))
+                spec = options(request, "keys", "name", "unique", "kind")
+                await done(collection.create_index(**spec, options=request.get("settings")))
             case "indexes":
                 return [index.name for index in await done(collection.list_indexes())]
             case "append":
@@ -211,7 +231,7 @@ class Adapter:
                     paused = True
                     respond({"result": "paused"})
                     await asyncio.to_thread(sys.stdin.readline)
-                results.append(result if step["op"] in ("get", "find") else None)
+                results.append(result if step["op"] in ("get", "find", "aggregate") else None)
             return results
 
         if self.sync:

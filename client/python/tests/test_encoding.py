@@ -167,7 +167,17 @@ def test_url():
 @pytest.mark.parametrize(
     "url",
     [
-        *["mongodb://u:secret@h", "idb://u:secret@h", "idb://u:a/secret?@h", "h?password=secret", "idb://u@h"],
+        *[
+            "mongodb://u:secret@h",
+            "idb://u:secret@h:0",
+            "u:secret@h?password_file=p",
+            "h?token=secret&token_file=t",
+            "u:secret@secret@h",
+            "u:1?secret@h",
+            "idb://u:a/secret?@h",
+            "h?password=secret",
+            "idb://u@h",
+        ],
         *["idb://", "idb://h:0", "idb://h:x", "idb://h/db", "::1"],
         *["h?timeout=5", "h?timeout=-1s", "h?silence=0s", "h?tls=maybe", "h?connections=2", "h?tls_key=k"],
     ],

@@ -219,3 +219,12 @@ def test_logins(tmp_path):
             db.ping()
             assert renewed.wait(30)
             assert db.list_collections() == []
+
+
+@pytest.mark.anyio
+async def test_a_write_is_not_retried_as_another_user(node, name):
+    async with AsyncClient(node.url) as db:
+        await db.collection(name).put("a", {})
+        with node.paused():
+            result, _ = await asyncio.gather(db.collection(name).delete_many({}), db.logout(), return_exceptions=True)
+        assert "user changed" in str(result)

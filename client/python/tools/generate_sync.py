@@ -49,6 +49,8 @@ def wrapper_body(method: Method, owner: str) -> str:
     if isinstance(method, ast.AsyncFunctionDef):
         call = f"run({call})"
     returns = ast.unparse(method.returns) if method.returns else ""
+    if returns == "AsyncClient":  # its constructor takes a URL
+        return f"client = copy.copy(self); client._inner = {call}; return client"
     if wrapped := re.match(r"Async(\w+)", returns):
         call = f"{wrapped[1]}({call})"
     return call if returns == "None" else f"return {call}"

@@ -117,7 +117,8 @@ async def write_batch(cluster: Cluster, name: str, writes: list[PendingWrite], o
             request = wire.WriteRequest(name, cluster.epoch if direct else 0, direct, ordered, items, number)
             outcomes: list[wire.WriteResult | Error]
             try:
-                [reply] = await connection.request(wire.KIND_WRITE, request, cluster.attempt_deadline(retry))
+                deadline = cluster.attempt_deadline(retry, sum(len(item.body or b"") for item in items))
+                [reply] = await connection.request(wire.KIND_WRITE, request, deadline)
                 _check_count(reply.results, items)
                 cluster.observe(reply.now)
                 outcomes = [_from_response(result.error) if result.error else result for result in reply.results]

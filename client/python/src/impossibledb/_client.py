@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, overload
@@ -18,6 +19,7 @@ from ._retry import RequestId
 from ._streams import AsyncStreams
 from ._transaction import AsyncTransaction
 from ._values import Raw, pack
+from .errors import AuthenticationError, ConfigurationError
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -43,7 +45,9 @@ class AsyncClient:
         """
         options = parse_url(url)
         options.user = user or options.user
-        options.password, options.token, options.ssl_context = password, token, ssl_context
+        options.password = options.password if password is None else password
+        options.token = options.token if token is None else token
+        options.ssl_context = ssl_context
         options.timeout = options.timeout if timeout is None else timeout
         options.check()
         self._handle = Handle(options)
@@ -59,6 +63,35 @@ class AsyncClient:
         """Closes the connections. Pending operations fail, and pending writes with OutcomeUnknownError."""
         await self._handle.close()
 
+    async def login(
+        self, *, user: str | None = None, password: str | None = None, token: str | TokenSource | None = None
+    ) -> None:
+        """Changes the user. Pending requests fail, and live queries continue with the new user's results.
+
+        If the credentials are rejected, the client is logged out.
+        """
+        options = self._handle.options
+        try:
+            options = options.with_login(user, password, token)
+            await self._handle.change_user(options)
+            await self.ping()
+        except (AuthenticationError, ConfigurationError):
+            if self._handle.options is options:  # otherwise a later login has replaced this one
+                await self.logout()
+            raise
+
+    async def logout(self) -> None:
+        """Discards the password or token. A client certificate still applies."""
+        await self._handle.change_user(self._handle.options.anonymous())
+
+    def as_user(
+        self, *, user: str | None = None, password: str | None = None, token: str | TokenSource | None = None
+    ) -> AsyncClient:
+        """Returns another client with the same options, such as for the user of an HTTP request. Close it after use."""
+        client = copy.copy(self)
+        client._handle = Handle(self._handle.options.with_login(user, password, token))
+        return client
+
     async def ping(self) -> None:
         """Connects and logs in if necessary, and checks that a node responds."""
         await self._handle.read(wire.KIND_PING, wire.Empty(), self._timeout)
@@ -68,7 +101,7 @@ class AsyncClient:
     @overload
     def collection(self, name: str, model: type[T], *, timeout: float | None = None) -> AsyncCollection[T]: ...
     def collection(self, name: str, model: type[Any] = dict, *, timeout: float | None = None) -> AsyncCollection[Any]:
-        """Returns a collection of dictionaries, or of a dataclass or pydantic model. It makes no request."""
+        """Returns a collection of dictionaries, or of a TypedDict, dataclass or pydantic model, without a request."""
         return AsyncCollection(self._handle, name, model, self._timeout_or(timeout))
 
     def streams(self, name: str, *, timeout: float | None = None) -> AsyncStreams:

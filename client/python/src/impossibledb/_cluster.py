@@ -18,7 +18,7 @@ from ._ids import Key, partition
 from ._messages_gen import Code, Kind, Reply, Request
 from ._options import Options
 from ._retry import DECISIVE, INVALID, RequestId, Retry, is_transient
-from .errors import ConfigurationError, Error, UnavailableError
+from .errors import AuthenticationError, ConfigurationError, Error, UnavailableError
 
 if TYPE_CHECKING:
     from ._live import LiveSet
@@ -30,6 +30,8 @@ _REFRESH_INTERVAL = 0.5
 _TOPOLOGY_AGE = 60
 # The time for the first attempt of a read or write by ID. A node that is cut off from its peers still answers pings.
 _FIRST_ATTEMPT = 4
+# An attempt also has the time to upload its documents at this rate, in bytes per second.
+_SLOW_UPLOAD = 10_000
 
 # The state that a forked child has inherited. Finalizing it would act on the parent's sockets.
 _inherited: list[object] = []
@@ -49,6 +51,8 @@ class Cluster:
         self.latest = 0  # the newest timestamp in a response
         self.live: LiveSet | None = None
         self._cluster_id = options.cluster
+        self._dev_port = 0
+        self._replaced = False  # by a cluster of another user
         self._owners: list[int] = []  # groups, by partition
         self._leaders: dict[int, str] = {}  # node IDs, by group
         self._main_node = ""  # leads most groups
@@ -71,6 +75,16 @@ class Cluster:
             task.cancel()
         self._changed.set()
         await asyncio.gather(*self._tasks, asyncio.sleep(0), return_exceptions=True)  # sockets close in the next turn
+
+    def successor(self, options: Options) -> Cluster:
+        """Returns the state for another user, and moves the live queries there. The caller closes this one."""
+        cluster = Cluster(options)
+        cluster.latest = self.latest
+        cluster._cluster_id, cluster._dev_port = self._cluster_id, self._dev_port
+        self._replaced = True
+        if self.live:
+            self.live.move_to(cluster)
+        return cluster
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Starts a task that ends with the client."""
@@ -132,8 +146,8 @@ class Cluster:
             self.refresh()
         return await self.connection(retry), None
 
-    def attempt_deadline(self, retry: Retry) -> float:
-        return min(retry.deadline, self.loop.time() + _FIRST_ATTEMPT * (1 + retry.attempts))
+    def attempt_deadline(self, retry: Retry, size: int = 0) -> float:
+        return min(retry.deadline, self.loop.time() + _FIRST_ATTEMPT * (1 + retry.attempts) + size / _SLOW_UPLOAD)
 
     async def recover(self, retry: Retry, connection: Connection, error: Error, group: int | None = None) -> None:
         """Learns from a transient failure, and waits for the next attempt. Raises if there is none."""
@@ -149,6 +163,8 @@ class Cluster:
         """Returns a connection to any node, and waits for one if necessary."""
         started = self.loop.time()
         while not self._connections:
+            if self._replaced:
+                raise AuthenticationError("the client's user changed during the request", Code.NOT_LOGGED_IN)
             if self._closed:
                 raise ConfigurationError("the client is closed")
             self._dial_missing()
@@ -211,7 +227,7 @@ class Cluster:
 
     async def _dial(self, address: str) -> None:
         try:
-            await self._adopt(await dial(address, self.options, self._cluster_id))
+            await self._adopt(await dial(address, self.options, self._cluster_id, self._dev_port))
             self._failures.pop(address, None)
         except Error as error:
             self._failures[address] = self.loop.time(), error
@@ -220,7 +236,12 @@ class Cluster:
             self._changed.set()
 
     async def _adopt(self, connection: Connection) -> None:
-        node, first = connection.hello.node_id, not self._addresses
+        hello = connection.hello
+        node, first = hello.node_id, not self._addresses
+        if not self._cluster_id:
+            self._dev_port = hello.dev_port
+        elif self._dev_port and hello.dev_port == self._dev_port and hello.cluster_id != self._cluster_id:
+            self.epoch, first = 0, True  # idb dev was restarted
         try:
             if first:
                 await self._fetch_topology(connection)
@@ -265,6 +286,13 @@ class Handle:
         if not self._closed:
             cluster, self._closed = self.get(), True
             await cluster.close()
+
+    async def change_user(self, options: Options) -> None:
+        """Pending requests end with the old Cluster, so that none is retried as the new user."""
+        old = self.get()
+        self.options = options
+        self._cluster = old.successor(options)
+        await old.close()
 
     async def read(self, kind: Kind[Request, Reply], message: Request, timeout: float) -> list[Reply]:
         return await self.get().request(kind, message, Retry(timeout))

@@ -32,7 +32,7 @@ from ._messages_gen import Code
 from ._queries import AsyncQueries, MatchOptions, Moment, limit_of, match_request, timestamp_of
 from ._retry import INVALID, RequestId, Retry
 from ._types import Timestamp
-from ._values import pack, pack_optional, unpack
+from ._values import pack, pack_optional, pack_query, unpack
 from .errors import BulkWriteError, CollectionNotFoundError, Error, NotFoundError, _from_code
 
 if TYPE_CHECKING:
@@ -152,7 +152,7 @@ class AsyncCollection(AsyncQueries[T]):
         collation: Fields | None = None,
     ) -> AsyncCursor[dict[str, Any]]:
         """Runs a pipeline on one snapshot. One that ends with `$out` or `$merge` also runs only when it is iterated."""
-        request = wire.AggregateRequest(self._name, pack(pipeline), pack_optional(let), pack_optional(collation))
+        request = wire.AggregateRequest(self._name, pack_query(pipeline), pack_optional(let), pack_optional(collation))
         request.at_time = timestamp_of(at)
         write = None
         if pipeline and isinstance(pipeline, Sequence) and ("$out" in pipeline[-1] or "$merge" in pipeline[-1]):
@@ -212,7 +212,7 @@ class AsyncCollection(AsyncQueries[T]):
 
     async def create_index(
         self,
-        keys: IndexKeys,
+        keys: IndexKeys | str,
         *,
         name: str = "",
         unique: bool = False,

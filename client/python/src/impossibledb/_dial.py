@@ -25,9 +25,9 @@ from .errors import AuthenticationError, ConfigurationError, Error, InvalidReque
 _PROTOCOL_VERSION = 2
 
 
-async def dial(address: str, options: Options, cluster_id: str) -> Connection:
+async def dial(address: str, options: Options, cluster_id: str, dev_port: int) -> Connection:
     try:
-        return await asyncio.wait_for(_open(address, options, cluster_id), options.connect_timeout)
+        return await asyncio.wait_for(_open(address, options, cluster_id, dev_port), options.connect_timeout)
     except ssl.SSLCertVerificationError as error:
         problem = f"{address}: its certificate is not trusted: {error.verify_message} (set tls_ca to the cluster's CA)"
         raise ConfigurationError(problem, Code.NOT_TRUSTED) from error
@@ -35,10 +35,10 @@ async def dial(address: str, options: Options, cluster_id: str) -> Connection:
         raise UnavailableError(f"{address}: {str(error) or type(error).__name__}", Code.UNAVAILABLE) from error
 
 
-async def _open(address: str, options: Options, cluster_id: str) -> Connection:
+async def _open(address: str, options: Options, cluster_id: str, dev_port: int) -> Connection:
     connection = await _connect(address, options)
     try:
-        hello = wire.Hello("idb", 1, _PROTOCOL_VERSION, options.name, cluster_id, signs=True)
+        hello = wire.Hello("idb", 1, _PROTOCOL_VERSION, options.name, cluster_id, signs=True, dev_port=dev_port)
         [connection.hello] = await connection.request(wire.KIND_HELLO, hello, math.inf)
         if connection.hello.version < _PROTOCOL_VERSION:
             problem = f"{address}: {connection.hello.server} speaks protocol 1 (upgrade the cluster and finalize it)"

@@ -7,7 +7,7 @@ import enum
 import functools
 import types
 import typing
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import date, datetime
 from typing import Any, Generic, TypeVar
 
@@ -30,8 +30,10 @@ _SPECIAL = frozenset({"_id", *_SHOWN, *_STORED})
 
 
 @dataclasses.dataclass(frozen=True)
-class Document(Generic[T]):
-    """One version of a document. `data` has its fields, as a dictionary or as the collection's model."""
+class Document(Mapping[str, Any], Generic[T]):
+    """One version of a document, and a mapping of its fields. `data` has them as a dictionary or as the model."""
+
+    _stored_as_dataclass = True  # inside another document, it keeps its ID and version
 
     id: Any
     version: int
@@ -39,8 +41,22 @@ class Document(Generic[T]):
     updated_at: Timestamp
     data: T
 
-    def __getitem__(self: Document[dict[str, Any]], name: str) -> Any:
-        return self.data[name]
+    def __getitem__(self, name: str) -> Any:
+        data: Any = self.data
+        return data[name] if hasattr(data, "__getitem__") else self._mapping()[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._mapping())
+
+    def __len__(self) -> int:
+        return len(self._mapping())
+
+    def __bool__(self) -> bool:
+        """An empty document exists, unlike the None of a missing one."""
+        return True
+
+    def _mapping(self) -> Fields:
+        return fields_of(self.data) or {}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -106,12 +122,15 @@ def _without_system_fields(fields: Fields) -> Fields:
 
 
 def check_model(model: type[Any]) -> None:
-    if model is not dict and not dataclasses.is_dataclass(model) and not hasattr(model, "model_validate"):
-        raise TypeError(f"a model is a dataclass or a pydantic model, not {model!r}")
+    is_dict = model is dict or typing.is_typeddict(model)
+    if not is_dict and not dataclasses.is_dataclass(model) and not hasattr(model, "model_validate"):
+        raise TypeError(f"a model is a TypedDict, a dataclass or a pydantic model, not {model!r}")
 
 
 @functools.lru_cache(maxsize=1024)
 def _declared(model: Any) -> frozenset[str]:
+    if typing.is_typeddict(model):
+        return frozenset(model.__annotations__)
     if not hasattr(model, "model_fields"):
         return frozenset(_annotations(model))
     return frozenset(field.alias or name for name, field in model.model_fields.items())

@@ -15,7 +15,7 @@ from ._messages_gen import Code
 from ._queries import Moment, timestamp_of
 from ._retry import Retry
 from ._types import Timestamp
-from ._values import pack_optional
+from ._values import pack_query
 from .errors import Error, InternalError, UnavailableError
 
 #: How long a node holds a request that waits for news.
@@ -119,7 +119,7 @@ async def open_feed(
     since: Moment | None,
     include_before: bool,
 ) -> AsyncFeed[T]:
-    request = wire.WatchRequest(collection, filter=pack_optional(filter), before=include_before)
+    request = wire.WatchRequest(collection, filter=pack_query(filter), before=include_before)
     request.from_, request.after = resume_after or b"", timestamp_of(since)
     cluster = handle.get()
     await cluster.connection(Retry(timeout))  # the lease's ID needs the servers' clock

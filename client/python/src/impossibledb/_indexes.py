@@ -29,7 +29,11 @@ class Index:
     ready: bool
 
 
-def index_fields(keys: IndexKeys) -> list[wire.IndexField]:
+def index_fields(keys: IndexKeys | str) -> list[wire.IndexField]:
+    if isinstance(keys, str):
+        keys = {keys: 1}
+    if not hasattr(keys, "items"):
+        raise InvalidRequestError('the keys of an index are a path, or a mapping such as {"a": 1}', Code.BAD_INDEX)
     for path, order in keys.items():
         if order not in (1, -1, "hashed"):
             problem = f'the index key {path} must be 1, -1 or "hashed" (for {order!r}, use the argument kind)'

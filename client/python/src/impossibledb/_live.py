@@ -20,6 +20,7 @@ from ._types import Timestamp
 from .errors import ConfigurationError, Error, UnavailableError, _from_response
 
 _RESPONSE_SECONDS = WAIT_SECONDS + 30
+_MAX_ADDED = 10_000  # by one request
 
 
 @dataclass(frozen=True)
@@ -126,6 +127,17 @@ class LiveSet:
         if self._queries.pop(query._request.id, None):
             self._interrupt()
 
+    def move_to(self, cluster: Cluster) -> None:
+        """Starts all queries again in the cluster of another user, and discards their results."""
+        successor = cluster.live = LiveSet(cluster)
+        successor.ids = self.ids
+        for query in self._queries.values():
+            query._set = successor
+            query._unread = False
+            query._request.digest = query._request.time = 0
+            successor.add(query)
+        self._queries.clear()
+
     def _interrupt(self, close: bool = False) -> None:
         if self._connection and self._id:
             self._connection.notify(wire.KIND_LIVE_INTERRUPT, wire.LiveInterruptRequest(self._id, close))
@@ -157,9 +169,10 @@ class LiveSet:
                 query._fail(failure)
 
     async def _deliver(self, connection: Connection) -> None:
-        add = [query._request for id, query in self._queries.items() if id not in self._registered]
+        add = [query._request for id, query in self._queries.items() if id not in self._registered][:_MAX_ADDED]
         remove = list(self._registered - self._queries.keys())
-        self._registered = set(self._queries)
+        self._registered.difference_update(remove)
+        self._registered.update(query.id for query in add)
         request = wire.LiveRequest(self._id, remove, add, wait_millis=WAIT_SECONDS * 1000)
         pages = await connection.request(wire.KIND_LIVE, request, self.cluster.loop.time() + _RESPONSE_SECONDS)
         self._id = pages[-1].set

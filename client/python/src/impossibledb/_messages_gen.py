@@ -136,6 +136,7 @@ class AggregatePage:
     results: bytes = b""
     time: int = 0
     stages: list[StageRun] = dataclasses.field(default_factory=list)
+    missing: list[str] = dataclasses.field(default_factory=list)
 
 
 @dataclasses.dataclass(slots=True)
@@ -512,6 +513,7 @@ class Hello:
     client: str = ""
     cluster_id: str = ""
     signs: bool = False
+    dev_port: int = 0
 
 
 @dataclasses.dataclass(slots=True)
@@ -526,6 +528,7 @@ class HelloReply:
     max_in_flight: int = 0
     topology_epoch: int = 0
     traces: bool = False
+    dev_port: int = 0
 
 
 @dataclasses.dataclass(slots=True)
@@ -744,6 +747,12 @@ class NodeInfo:
 
 
 @dataclasses.dataclass(slots=True)
+class PipelineSource:
+    collection: str = ""
+    own: list[Document] = dataclasses.field(default_factory=list)
+
+
+@dataclasses.dataclass(slots=True)
 class PlanOther:
     index: str = ""
     how: str = ""
@@ -876,6 +885,13 @@ class Revocation:
 class Role:
     name: str = ""
     grants: list[Grant] = dataclasses.field(default_factory=list)
+
+
+@dataclasses.dataclass(slots=True)
+class SessionAggregateRequest:
+    transaction: RequestID = dataclasses.field(default_factory=lambda: RequestID())
+    query: AggregateRequest = dataclasses.field(default_factory=lambda: AggregateRequest())
+    sources: list[PipelineSource] = dataclasses.field(default_factory=list)
 
 
 @dataclasses.dataclass(slots=True)
@@ -1191,6 +1207,7 @@ KIND_SESSION_WRITE = Kind(59, SessionWriteRequest, SessionWriteReply)
 KIND_SESSION_COMMIT = Kind(62, SessionEndRequest, CommitReply)
 KIND_SESSION_ROLLBACK = Kind(63, SessionEndRequest, Empty)
 KIND_CALL = Kind(138, CallRequest, CallReply)
+KIND_SESSION_AGGREGATE = Kind(139, SessionAggregateRequest, AggregatePage)
 
 ALTER_CLONE = 19
 ALTER_CREATE = 1
@@ -1277,7 +1294,7 @@ WANT_PARTS = 5
 # The types of each message's fields. A prefix marks a list ([]) or a nullable message (*), and ? an optional field.
 LAYOUTS: dict[type[Any], str] = {
     AccessState: "[]User []Credentials []Role []Provider []Revocation? []DirectoryEntry?",
-    AggregatePage: "bytes uint64 []StageRun",
+    AggregatePage: "bytes uint64 []StageRun []string?",
     AggregateRequest: "string bytes bytes bytes bool uint64 bool string uint64? bool?",
     AlterRequest: "string uint8 RequestID CollectionOptions bool bool IndexInfo View PolicyChange? string? uint8? uint32? uint32? bool?",
     BalanceInfo: "uint32 []ProposalInfo",
@@ -1311,8 +1328,8 @@ LAYOUTS: dict[type[Any], str] = {
     Grant: "uint32 string string",
     GroupInfo: "uint32 []string string uint64 string",
     GroupRole: "string string",
-    Hello: "string uint32 uint32 string string bool",
-    HelloReply: "uint32 string string string uint64 uint32 uint32 uint32 uint64 bool",
+    Hello: "string uint32 uint32 string string bool uint32?",
+    HelloReply: "uint32 string string string uint64 uint32 uint32 uint32 uint64 bool uint32?",
     HistoryReply: "[]Document bool Cost",
     HistoryRequest: "string uint64 bool id uint64 uint32 bool",
     HoldReply: "uint64 []CollectionInfo Settings []CatalogChange uint64 Revisions?",
@@ -1336,6 +1353,7 @@ LAYOUTS: dict[type[Any], str] = {
     MoveInfo: "uint64 uint32 uint32 uint32 string uint64 string",
     NewEvent: "string document document",
     NodeInfo: "string string string string string string string uint32",
+    PipelineSource: "string []Document",
     PlanOther: "string string uint64 string",
     PlanStep: "uint32 string string uint64 uint64",
     Policy: "string uint64 uint64 bytes",
@@ -1351,6 +1369,7 @@ LAYOUTS: dict[type[Any], str] = {
     Revisions: "uint64 []Revision",
     Revocation: "string string",
     Role: "string []Grant",
+    SessionAggregateRequest: "RequestID AggregateRequest []PipelineSource",
     SessionBeginReply: "RequestID RequestID uint64 uint32",
     SessionBeginRequest: "bool uint64 uint32 uint32 *SessionBeginReply",
     SessionEndRequest: "RequestID bytes",

@@ -6,17 +6,18 @@ import math
 import re
 import ssl
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from urllib.parse import parse_qsl, unquote
 
-from .errors import ConfigurationError
+from ._messages_gen import Code
+from .errors import AuthenticationError, ConfigurationError
 
 TokenSource = Callable[[], str | Awaitable[str]]
 
 _ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^:\[\]\s]+))(?::([0-9]{1,5}))?")
 _DURATION = re.compile(r"([0-9]+\.?[0-9]*|\.[0-9]+)(ns|us|µs|ms|s|m|h)")
 _SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
-_TEXT_OPTIONS = ("cluster", "name", "region", "password_file", "token_file", "tls_ca", "tls_cert", "tls_key")
+_TEXT_OPTIONS = ("cluster", "name", "region", "password_file", "token", "token_file", "tls_ca", "tls_cert", "tls_key")
 _DURATION_OPTIONS = ("timeout", "connect_timeout", "silence")
 
 
@@ -39,6 +40,16 @@ class Options:
     tls_cert: str = ""
     tls_key: str = ""
     ssl_context: ssl.SSLContext | None = None
+
+    def anonymous(self) -> Options:
+        return replace(self, user="", password=None, password_file="", token=None, token_file="")
+
+    def with_login(self, user: str | None, password: str | None, token: str | TokenSource | None) -> Options:
+        if not user and not token:
+            raise AuthenticationError("a login needs a token or a user", Code.NOT_LOGGED_IN)
+        options = replace(self.anonymous(), user=user or "", password=password, token=token)
+        options.check()
+        return options
 
     def check(self) -> None:
         has_password = self.password is not None or bool(self.password_file)
@@ -63,18 +74,21 @@ def check_timeout(seconds: float) -> float:
 
 
 def parse_url(url: str) -> Options:
-    """Reads `idb://USER@HOST:PORT,HOST:PORT/?OPTION=VALUE`. No error repeats the URL, which may have secrets."""
+    """Reads `idb://USER:PASSWORD@HOST:PORT,HOST/?OPTION=VALUE`. No error repeats the URL, which may have secrets."""
     rest = url.removeprefix("idb://")
     if re.match(r"[A-Za-z][A-Za-z0-9+.-]*://", rest):
         raise ConfigurationError("the URL's scheme must be idb, as in idb://127.0.0.1:7400")
-    if ":" in unquote(rest.rpartition("@")[0]):
-        raise ConfigurationError("a password does not belong in a URL: use password_file or the password argument")
+    login = rest.rpartition("@")[0]
+    if ":" in unquote(login) and (re.search("[/?@]", login) or ":" in unquote(login.partition(":")[0])):
+        raise ConfigurationError("the URL is malformed: percent-encode its user, its password and any other @")
     rest, _, query = rest.partition("?")
     authority, _, path = rest.partition("/")
     if path:
         raise ConfigurationError("an idb URL has no path")
     user, _, hosts = authority.rpartition("@")
+    user, colon, password = user.partition(":")
     options = Options([host.strip() for host in hosts.split(",") if host.strip()], user=unquote(user))
+    options.password = unquote(password) if colon else None
     if not options.addresses:
         raise ConfigurationError("the URL names no host")
     for address in options.addresses:
@@ -93,6 +107,8 @@ def parse_url(url: str) -> Options:
             raise ConfigurationError(f"unknown option {name!r} (valid options: {valid})")
         elif value != "1":
             raise ConfigurationError("option connections must be 1: this client has one connection per node")
+    if (colon and options.password_file) or (options.token is not None and options.token_file):
+        raise ConfigurationError("the URL has both a password or token and a file for it")
     return options
 
 

@@ -15,7 +15,7 @@ from ._ids import decode_id
 from ._messages_gen import Code
 from ._retry import RequestId
 from ._types import Timestamp
-from ._values import pack, pack_optional, unpack
+from ._values import pack, pack_optional, pack_query, unpack
 from .errors import CollectionNotFoundError, InvalidRequestError
 
 if TYPE_CHECKING:
@@ -104,7 +104,7 @@ def match_request(
     prefix: str = "",
 ) -> wire.FindRequest:
     return wire.FindRequest(
-        filter=pack_optional(filter),
+        filter=pack_query(filter),
         sort=pack_optional(sort),
         fields=pack_optional(projection),
         collation=pack_optional(collation),

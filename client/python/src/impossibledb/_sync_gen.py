@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import ssl
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Generic, overload
@@ -435,7 +436,7 @@ class Collection(Queries[T]):
 
     def create_index(
         self,
-        keys: IndexKeys,
+        keys: IndexKeys | str,
         *,
         name: str = "",
         unique: bool = False,
@@ -532,6 +533,12 @@ class TransactionCollection(Queries[T]):
     def get(self, id: object, *, for_update: bool = False) -> Document[T] | None:
         """Returns a document. `for_update` locks it, which avoids conflicts over a contended one."""
         return run(self._inner.get(id, for_update=for_update))
+
+    def aggregate(
+        self, pipeline: Sequence[Fields], *, let: Fields | None = None, collation: Fields | None = None
+    ) -> Cursor[dict[str, Any]]:
+        """Runs a pipeline without `$out` and `$merge`."""
+        return Cursor(self._inner.aggregate(pipeline, let=let, collation=collation))
 
     def put(self, id: object, document: T, *, if_version: int | None = None) -> None:
         """Creates or replaces a document."""
@@ -645,6 +652,27 @@ class Client:
         """Closes the connections. Pending operations fail, and pending writes with OutcomeUnknownError."""
         run(self._inner.close())
 
+    def login(
+        self, *, user: str | None = None, password: str | None = None, token: str | TokenSource | None = None
+    ) -> None:
+        """Changes the user. Pending requests fail, and live queries continue with the new user's results.
+
+        If the credentials are rejected, the client is logged out.
+        """
+        run(self._inner.login(user=user, password=password, token=token))
+
+    def logout(self) -> None:
+        """Discards the password or token. A client certificate still applies."""
+        run(self._inner.logout())
+
+    def as_user(
+        self, *, user: str | None = None, password: str | None = None, token: str | TokenSource | None = None
+    ) -> Client:
+        """Returns another client with the same options, such as for the user of an HTTP request. Close it after use."""
+        client = copy.copy(self)
+        client._inner = self._inner.as_user(user=user, password=password, token=token)
+        return client
+
     def ping(self) -> None:
         """Connects and logs in if necessary, and checks that a node responds."""
         run(self._inner.ping())
@@ -656,7 +684,7 @@ class Client:
     def collection(self, name: str, model: type[T], *, timeout: float | None = None) -> Collection[T]: ...
 
     def collection(self, name: str, model: type[Any] = dict, *, timeout: float | None = None) -> Collection[Any]:
-        """Returns a collection of dictionaries, or of a dataclass or pydantic model. It makes no request."""
+        """Returns a collection of dictionaries, or of a TypedDict, dataclass or pydantic model, without a request."""
         return Collection(self._inner.collection(name, model, timeout=timeout))
 
     def streams(self, name: str, *, timeout: float | None = None) -> Streams:

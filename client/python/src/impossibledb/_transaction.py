@@ -11,6 +11,7 @@ from . import _messages_gen as wire
 from ._by_id import Delete, Insert, Operators, Put, Update, Write
 from ._cluster import Cluster, Handle
 from ._connection import Connection
+from ._cursor import AsyncCursor
 from ._documents import Document, Fields, T, load_document
 from ._ids import decode_id, encode_id
 from ._messages_gen import Code, Kind, Reply, Request
@@ -18,7 +19,15 @@ from ._queries import AsyncQueries
 from ._retry import RequestId, Retry, is_transient
 from ._streams import NewEvent, append_request
 from ._types import Timestamp
-from .errors import CollectionNotFoundError, Error, InvalidRequestError, OutcomeUnknownError, TransactionConflictError
+from ._values import pack_optional, pack_query, unpack
+from .errors import (
+    AuthenticationError,
+    CollectionNotFoundError,
+    Error,
+    InvalidRequestError,
+    OutcomeUnknownError,
+    TransactionConflictError,
+)
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -33,6 +42,7 @@ class AsyncTransaction:
 
     def __init__(self, handle: Handle, begin: wire.SessionBeginRequest, timeout: float) -> None:
         self._handle = handle
+        self._options = handle.options  # they change with the user
         self._begin = begin
         self._timeout = timeout
         self._retry: Retry | None = None  # spans all attempts
@@ -128,6 +138,8 @@ class AsyncTransaction:
     def _check_open(self) -> None:
         if self._ended:
             raise InvalidRequestError("the transaction has ended", Code.BAD_REQUEST)
+        if self._options is not self._handle.options:
+            raise AuthenticationError("the client's user changed during the transaction", Code.NOT_LOGGED_IN)
         if self._session and self._session[0] is not self._handle.get():
             raise InvalidRequestError("the transaction belongs to another process or event loop", Code.BAD_REQUEST)
         if self._failure:
@@ -192,6 +204,20 @@ class AsyncTransactionCollection(AsyncQueries[T]):
         except CollectionNotFoundError:  # the commit checks that it is still empty
             return None
         return None if result.error else load_document(result.doc, self._model)
+
+    def aggregate(
+        self, pipeline: Sequence[Fields], *, let: Fields | None = None, collation: Fields | None = None
+    ) -> AsyncCursor[dict[str, Any]]:
+        """Runs a pipeline without `$out` and `$merge`."""
+        query = wire.AggregateRequest(self._name, pack_query(pipeline), pack_optional(let), pack_optional(collation))
+
+        async def fetch() -> tuple[list[dict[str, Any]], int, bool]:
+            pages = await self._transaction._request(
+                wire.KIND_SESSION_AGGREGATE, lambda id: wire.SessionAggregateRequest(id, query)
+            )
+            return [row for page in pages for row in unpack(page.results)], pages[-1].time, False
+
+        return AsyncCursor(fetch)
 
     async def put(self, id: object, document: T, *, if_version: int | None = None) -> None:
         """Creates or replaces a document."""

@@ -16,7 +16,18 @@ from uuid import UUID
 import msgpack
 
 from ._messages_gen import Code
-from ._types import EPOCH, EXT_BINARY, EXT_DATE, EXT_DECIMAL, EXT_OBJECT_ID, Int64, NanoDatetime, ObjectId, Opaque
+from ._types import (
+    EPOCH,
+    EXT_BINARY,
+    EXT_DATE,
+    EXT_DECIMAL,
+    EXT_OBJECT_ID,
+    Int64,
+    NanoDatetime,
+    ObjectId,
+    Opaque,
+    Timestamp,
+)
 from .errors import InvalidRequestError, LimitError
 
 SUBTYPE_UUID = b"\x04"
@@ -31,6 +42,8 @@ _PLAIN = frozenset({str, int, bool, bytes, type(None)})
 _WIDE_INT = re.compile(b"\xd3(?:\x00{4}|\xff{4})")
 
 _DECIMAL_BIAS = 6176
+_TIMES = ("_createdAt", "_updatedAt")
+_BSON_INT64 = 18  # the type marker of PyMongo's Int64
 
 
 class Raw(bytes):
@@ -57,9 +70,25 @@ def pack_optional(value: object) -> bytes:
     return b"" if value is None else pack(value)
 
 
+def pack_query(value: object) -> bytes:
+    """Encodes a filter or a pipeline, or None."""
+    return pack_optional(_with_dates(value, False, 0))
+
+
+def _with_dates(value: object, is_time: bool, depth: int) -> object:
+    """Converts the timestamps that are compared with `_createdAt` or `_updatedAt`, which are dates in a query."""
+    if depth > _MAX_DEPTH:
+        raise LimitError("a value is nested too deeply, or contains itself", Code.TOO_DEEP)
+    if isinstance(value, dict):
+        return {name: _with_dates(item, is_time or name in _TIMES, depth + 1) for name, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_with_dates(item, is_time, depth + 1) for item in value]
+    return value.to_datetime() if is_time and isinstance(value, Timestamp) else value
+
+
 def fields_of(value: object) -> Mapping[str, Any] | None:
     """Returns the fields of a mapping, a dataclass or a pydantic model, and None for other values."""
-    if isinstance(value, Mapping):
+    if isinstance(value, Mapping) and not hasattr(type(value), "_stored_as_dataclass"):
         return value
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
@@ -129,6 +158,10 @@ def _simplify(value: object) -> object:
             return Raw(struct.pack(">Bq", 0xD3, value))
         case enum.Enum():
             return value.value
+        case int() if getattr(value, "_type_marker", None) == _BSON_INT64:
+            return Int64(value)
+        case bytes() if subtype := getattr(value, "subtype", 0):  # PyMongo's Binary
+            return Opaque(EXT_BINARY, bytes([subtype]) + value)
         case int():
             return int(value)
         case float():

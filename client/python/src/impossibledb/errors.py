@@ -157,6 +157,10 @@ def _from_code(code: int, message: str) -> Error:
 
 
 def _from_response(response: wire.Error) -> Error:
-    error = _from_code(response.code, response.message)
+    # The server's advice names the options of the command line and of Go.
+    message, advice, _ = response.message.partition("(CLI: IDB_USER ")
+    if advice:
+        message += "(call client.login(), or pass the client a token, or a user and password)"
+    error = _from_code(response.code, message.replace("raise TxTimeout", "raise its timeout"))
     error._response = response
     return error
