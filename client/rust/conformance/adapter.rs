@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use impossibledb::{Change, Client, Collection, Cursor, Document, ErrorKind, EventStore, Find, Options, Record};
-use impossibledb::{EncryptionMode, MasterKey, Snapshot, Timestamp, Value, Write, doc};
+use impossibledb::{Credentials, EncryptionMode, MasterKey, Snapshot, Timestamp, Value, Write, doc};
 use serde_json::{Value as Json, json};
 
 type Failure = Box<dyn std::error::Error>;
@@ -59,6 +59,17 @@ impl Adapter {
         let (collection, events) = (client.collection(collection), client.events(collection));
         match op {
             _ if request["masterKeys"].is_array() => return encrypted(client, &collection, request).await,
+            "login" => client.login(credentials(request)).await?,
+            "logout" => client.logout(),
+            "findAs" => {
+                let theirs = client.as_user(credentials(request)).await?.collection(text(&request["collection"]));
+                return Ok(list(find(&theirs, request).all().await?, record));
+            }
+            "writeBack" => {
+                let found = collection.get(value(&request["id"])).await?.ok_or("no document")?;
+                collection.put(found.id, &found.body).await?;
+            }
+            "pages" => return pages(&collection, request).await,
             "call" => return Ok(to_json(client.call(name, &value(&request["value"])).await?)),
             "transaction" => return transaction(client, request).await,
             "watch" => _ = self.subscriptions.insert(name.into(), Subscription::Feed(collection.watch().await?)),
@@ -78,6 +89,22 @@ impl Adapter {
         }
         Ok(Json::Null)
     }
+}
+
+fn credentials(request: &Json) -> Credentials {
+    match request["user"].as_str() {
+        Some(user) => Credentials::password(user, text(&request["password"])),
+        None => Credentials::token(text(&request["token"])),
+    }
+}
+
+async fn pages(collection: &Collection, request: &Json) -> Result<Json, Failure> {
+    let size = request["size"].as_u64().unwrap() as u32;
+    let mut pages = vec![find(collection, request).page(size, None).await?];
+    while let Some(cursor) = &pages[pages.len() - 1].cursor {
+        pages.push(find(collection, request).page(size, Some(cursor)).await?);
+    }
+    Ok(list(pages, |page| list(page.records, |found| to_json(found.id))))
 }
 
 async fn encrypted(client: &Client, collection: &Collection, request: &Json) -> Result<Json, Failure> {
@@ -126,7 +153,9 @@ async fn transaction(client: &Client, request: &Json) -> Result<Json, Failure> {
                         Json::Null
                     }
                     "pause" => Json::Null,
-                    "get" | "find" | "append" => step(&tx.collection(name), &tx.events(name), one).await?,
+                    "get" | "find" | "aggregate" | "append" => {
+                        step(&tx.collection(name), &tx.events(name), one).await?
+                    }
                     _ => write(&tx.collection(name), one).await.map(|_| Json::Null)?,
                 });
             }
@@ -156,7 +185,10 @@ async fn step(collection: &Collection, events: &EventStore, request: &Json) -> R
             |old| json!({ "version": old.version, "body": to_json(old.body.into()) }),
         ),
         "createIndex" => {
-            let index = collection.create_index(document(&request["keys"])).name(name);
+            let mut index = collection.create_index(document(&request["keys"])).name(name);
+            if let Some(kind) = request["kind"].as_str() {
+                index = index.kind(kind).options(document(&request["settings"]));
+            }
             if request["unique"] == true { index.unique() } else { index }.await.map(|_| Json::Null)?
         }
         "dropIndex" => collection.drop_index(name).await?.into(),

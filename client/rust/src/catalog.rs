@@ -99,6 +99,10 @@ impl CreateIndex {
     setters! { spec:
         /// Names the index. The default is derived from its fields.
         name(name: &str) => name = name.into();
+        /// Chooses a kind of index, such as `search`, `vectorSearch`, `text` or `2dsphere`.
+        kind(kind: &str) => kind = kind.into();
+        /// Sets the options of that kind, such as the definition of a search index.
+        options(options: Document) => options = encode(options);
         /// Rejects duplicate keys.
         unique() => unique = true;
         /// Leaves out documents that have none of the fields.

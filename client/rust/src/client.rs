@@ -5,9 +5,9 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::live::LiveSet;
 use crate::net::codec::{Raw, Wire};
-use crate::net::{Call, Cluster, Mode, Response, msg};
+use crate::net::{Call, Cluster, Mode, Response, lock, msg};
 use crate::value::{encode, from_bytes, to_value};
-use crate::{Collection, Error, ErrorKind, EventStore, Options, RequestId, Result};
+use crate::{Code, Collection, Credentials, Error, ErrorKind, EventStore, Options, RequestId, Result};
 use crate::{TransactionBuilder, collection::Scope};
 
 /// How long a node may hold a request for changes.
@@ -35,9 +35,40 @@ impl Client {
     }
 
     /// Connects with options.
-    pub async fn with_options(options: Options) -> Result<Self> {
+    pub async fn with_options(mut options: Options) -> Result<Self> {
         options.validate()?;
-        Ok(Self { timeout: options.timeout, cluster: Cluster::connect(options).await?, live: Arc::default() })
+        let timeout = options.timeout;
+        let credentials = options.take_credentials();
+        Ok(Self { timeout, cluster: Cluster::connect(options, credentials).await?, live: Arc::default() })
+    }
+
+    /// Changes the user of this client and its clones. Requests in flight fail, and live queries continue with
+    /// the new user's results. If the credentials are rejected, the client is logged out.
+    pub async fn login(&self, credentials: Credentials) -> Result<()> {
+        let login = self.change_user(Some(credentials));
+        let result = self.read(msg::TOPOLOGY, &msg::TopologyRequest::default()).await;
+        let rejected = result.as_ref().is_err_and(|error| error.code() == Code::NOT_LOGGED_IN);
+        if rejected && login == self.cluster.dialer.login_number() {
+            self.logout();
+        }
+        result.map(drop)
+    }
+
+    /// Discards the password or token. A client certificate still applies.
+    pub fn logout(&self) {
+        self.change_user(None);
+    }
+
+    fn change_user(&self, credentials: Option<Credentials>) -> u64 {
+        let mut live = lock(&self.live);
+        live.discard_results();
+        self.cluster.dialer.set_credentials(credentials)
+    }
+
+    /// Connects another client with the same options, such as for the user of one HTTP request.
+    pub async fn as_user(&self, credentials: Credentials) -> Result<Self> {
+        let cluster = Cluster::connect(self.cluster.dialer.options.clone(), Some(credentials)).await?;
+        Ok(Self { timeout: self.timeout, cluster, live: Arc::default() })
     }
 
     /// A handle whose operations have another time limit.

@@ -44,7 +44,12 @@ impl Error {
         Self::from_status(Box::new(msg::Error { code: code.0, message: message.to_string(), ..Default::default() }))
     }
 
-    pub(crate) fn from_status(status: Box<msg::Error>) -> Self {
+    pub(crate) fn from_status(mut status: Box<msg::Error>) -> Self {
+        // The server's advice names the options of the command line and of Go.
+        if let Some((problem, _)) = status.message.split_once("(CLI: IDB_USER ") {
+            status.message = format!("{problem}(call Client::login, or set a token or a user in the Options)");
+        }
+        status.message = status.message.replace("raise TxTimeout", "raise TransactionBuilder::timeout");
         Self { status, request_id: None }
     }
 

@@ -36,6 +36,7 @@ mod error;
 mod events;
 mod feed;
 mod live;
+pub mod native;
 mod net;
 mod options;
 mod query;
@@ -55,11 +56,11 @@ pub use error::{Code, Error, ErrorKind, Result};
 pub use events::{Appended, Event, EventStore, NewEvent, ReadEvents};
 pub use feed::{Change, ChangeKind, Watch};
 pub use live::Snapshot;
-pub use options::{Options, Secret};
-pub use query::{Aggregate, Find, Modified};
+pub use options::{Credentials, Options, Secret};
+pub use query::{Aggregate, Find, Modified, RecordPage};
 pub use record::{Record, RequestId, Timestamp};
 pub use transaction::{Committed, Transaction, TransactionBuilder};
-pub use value::{DateTime, Decimal, Document, ObjectId, Uuid, Value};
+pub use value::{DateTime, Decimal, Document, Long, ObjectId, Uuid, Value};
 pub use write::{Write, Written};
 
 #[cfg(doctest)]

@@ -12,6 +12,9 @@ use crate::client::{POLL_MILLIS, POLL_TIMEOUT};
 use crate::net::{Call, Connection, Response, deadline_after, lock, msg};
 use crate::{Client, Code, Cursor, Error, Find, Record, Result, Timestamp, cursor::Page};
 
+/// Queries that one request can add.
+const MAX_ADDED: usize = 10_000;
+
 /// The whole result of a live query as of one timestamp.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -28,8 +31,12 @@ impl<T: DeserializeOwned + Send + 'static> Find<T> {
     pub async fn live(self) -> Result<Cursor<Snapshot<T>>> {
         let client = self.collection.scope.outside_transaction("live queries")?;
         let first = Cursor::open(Subscription::new(client, self.query), |mut subscription| async move {
-            _ = subscription.results.changed().await; // the sender goes away only after it has sent an error
-            let result = subscription.results.borrow_and_update().clone()?;
+            let result = loop {
+                _ = subscription.results.changed().await; // the sender goes away only after it has sent an error
+                if let Some(result) = subscription.results.borrow_and_update().clone()? {
+                    break result;
+                }
+            };
             let records = result.documents.iter().map(|stored| Record::decode(stored, result.projected));
             let snapshot =
                 records.collect::<Result<_>>().map(|records| Snapshot { records, time: Timestamp(result.time) });
@@ -54,7 +61,8 @@ struct Query {
     result: LiveResult,
     /// Identifies `result` when the query resumes in another set. It is 0 before the first result.
     digest: u64,
-    subscriber: watch::Sender<Result<LiveResult>>,
+    /// Has `None` before the first result of the current user.
+    subscriber: watch::Sender<Result<Option<LiveResult>>>,
 }
 
 #[derive(Default)]
@@ -71,12 +79,12 @@ pub(crate) struct LiveSet {
 struct Subscription {
     set: Arc<Mutex<LiveSet>>,
     id: u64,
-    results: watch::Receiver<Result<LiveResult>>,
+    results: watch::Receiver<Result<Option<LiveResult>>>,
 }
 
 impl Subscription {
     fn new(client: &Client, find: msg::FindRequest) -> Self {
-        let (subscriber, results) = watch::channel(Ok(LiveResult::default()));
+        let (subscriber, results) = watch::channel(Ok(None));
         let set = &mut *lock(&client.live);
         set.last_id += 1;
         set.queries
@@ -110,9 +118,16 @@ async fn run(client: Client) {
             call.route(None);
             call.attempt(msg::LIVE, &request).await
         };
-        let Err(error) =
-            served.and_then(|(response, connection)| lock(&client.live).apply(response.pages()?, connection))
-        else {
+        let applied = {
+            let mut set = lock(&client.live);
+            if call.check_user().is_ok() {
+                served.and_then(|(response, connection)| set.apply(response.pages()?, connection))
+            } else {
+                set.close();
+                Ok(())
+            }
+        };
+        let Err(error) = applied else {
             call = Call::new(&client.cluster, Duration::ZERO);
             continue;
         };
@@ -126,6 +141,14 @@ async fn run(client: Client) {
 }
 
 impl LiveSet {
+    pub fn discard_results(&mut self) {
+        self.close();
+        for query in self.queries.values_mut() {
+            query.digest = 0;
+            _ = query.subscriber.send(Ok(None));
+        }
+    }
+
     fn interrupt(&self, close: bool) {
         if let Some((connection, set)) = &self.open {
             connection.post(msg::LIVE_INTERRUPT, &msg::LiveInterruptRequest { set: *set, close });
@@ -149,7 +172,7 @@ impl LiveSet {
         let (connection, set) = self.open.clone().unzip();
         let (set, remove) = (set.unwrap_or(0), std::mem::take(&mut self.removed));
         let mut request = msg::LiveRequest { set, remove, wait_millis: POLL_MILLIS, ..Default::default() };
-        for (&id, query) in self.queries.iter_mut().filter(|(_, query)| !query.added) {
+        for (&id, query) in self.queries.iter_mut().filter(|(_, query)| !query.added).take(MAX_ADDED) {
             let time = if query.digest == 0 { 0 } else { self.time };
             request.add.push(msg::LiveQuery { id, find: query.find.clone(), time, digest: query.digest });
             query.added = true;
@@ -173,7 +196,7 @@ impl LiveSet {
             }
         }
         for query in changed.iter().filter_map(|id| self.queries.get(id)) {
-            _ = query.subscriber.send(Ok(LiveResult { time: self.time, ..query.result.clone() }));
+            _ = query.subscriber.send(Ok(Some(LiveResult { time: self.time, ..query.result.clone() })));
         }
         Ok(())
     }

@@ -52,6 +52,13 @@ impl Options {
         self.tls || self.tls_ca.is_some() || self.tls_cert.is_some() || self.tls_key.is_some()
     }
 
+    pub(crate) fn take_credentials(&mut self) -> Option<Credentials> {
+        match self.user.take().zip(self.password.take()) {
+            Some((user, password)) => Some(Credentials::Password(user, password)),
+            None => self.token.take().map(Credentials::Token),
+        }
+    }
+
     pub(crate) fn validate(&self) -> Result<()> {
         let rules = [
             (!self.hosts.is_empty(), "there is no host"),
@@ -72,6 +79,7 @@ impl Options {
             "cluster" => self.cluster = Some(value),
             "name" => self.name = value,
             "region" => self.region = Some(value),
+            "token" => self.token = Some(value.into()),
             "password_file" => self.password = Some(Secret::from_file(value)),
             "token_file" => self.token = Some(Secret::from_file(value)),
             "tls" => self.tls = value == "1" || value != "0" && value.to_lowercase().parse()?,
@@ -91,12 +99,18 @@ impl FromStr for Options {
         let rest = url.strip_prefix("idb://").unwrap_or(url);
         let (authority, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (user, hosts) = authority.split_once('@').map_or((None, authority), |(user, hosts)| (Some(user), hosts));
-        let user = user.map(unescape).transpose()?;
+        let mut login = user.into_iter().flat_map(|user| user.splitn(2, ':')).map(unescape);
+        let user = login.next().transpose()?;
+        let password = login.next().transpose()?.map(Secret::from);
+        let has = |name| query.split('&').any(|pair| pair.starts_with(name));
+        if password.is_some() && has("password_file=") || has("token=") && has("token_file=") {
+            return Err(invalid("the URL has both a password or token and a file for it"));
+        }
         // Errors end up in logs, and a password may contain any separator, so they repeat no part of such a URL.
         let has_password =
             rest.rsplit_once('@').is_some_and(|(before, _)| before.to_lowercase().replace("%3a", ":").contains(':'));
         let reject = |problem: String| {
-            invalid(if has_password { "the URL is malformed, or has a password (use password_file)" } else { &problem })
+            invalid(if has_password { "the URL is malformed (percent-encode its password)" } else { &problem })
         };
         if authority.contains("://") || user.as_ref().is_some_and(|user| user.contains(':')) {
             return Err(reject("the scheme must be idb".into()));
@@ -113,7 +127,7 @@ impl FromStr for Options {
             name: "idb-rust".into(),
             region: None,
             user,
-            password: None,
+            password,
             token: None,
             tls: false,
             tls_ca: None,
@@ -139,6 +153,28 @@ fn with_port(host: &str) -> Option<String> {
     let is_ipv6 = name.starts_with('[') && name.ends_with(']');
     let is_valid = !name.is_empty() && !name.contains(['/', '@']) && (is_ipv6 || !name.contains(':'));
     port.parse::<std::num::NonZeroU16>().ok().filter(|_| is_valid).map(|port| format!("{name}:{port}"))
+}
+
+/// What a client logs in with.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Credentials {
+    /// A user's name and password.
+    Password(String, Secret),
+    /// An API key or OpenID Connect token.
+    Token(Secret),
+}
+
+impl Credentials {
+    /// A user's name and password.
+    pub fn password(user: impl Into<String>, password: impl Into<Secret>) -> Self {
+        Self::Password(user.into(), password.into())
+    }
+
+    /// An API key or OpenID Connect token.
+    pub fn token(token: impl Into<Secret>) -> Self {
+        Self::Token(token.into())
+    }
 }
 
 /// A password or token, which is requested for each login. It converts from a string.

@@ -36,6 +36,16 @@ pub struct Find<T> {
     pub(crate) query: msg::FindRequest,
 }
 
+/// A part of a query's result.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct RecordPage<T> {
+    /// The documents, in the query's order.
+    pub records: Vec<Record<T>>,
+    /// Continues the query in the same snapshot, in any process. It is `None` after the last page.
+    pub cursor: Option<Vec<u8>>,
+}
+
 /// The result of a write by filter.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -87,6 +97,18 @@ impl<T: DeserializeOwned + Send + 'static> Find<T> {
     /// Reads the first document.
     pub async fn first(self) -> Result<Option<Record<T>>> {
         Ok(self.limit(1).all().await?.pop())
+    }
+
+    /// Reads up to `size` documents. For more, repeat the query with the page's cursor.
+    pub async fn page(self, size: u32, cursor: Option<&[u8]>) -> Result<RecordPage<T>> {
+        if size == 0 || self.query.limit != 0 {
+            return Err(Error::new(Code::BAD_REQUEST, "a page has a size of at least 1, and no limit"));
+        }
+        let query = msg::FindRequest { max_docs: size, cursor: cursor.unwrap_or_default().into(), ..self.query };
+        let pages = self.collection.scope.query(&query).await?;
+        let records = pages.iter().flat_map(|page| page.docs.iter().map(|found| Record::decode(found, page.shown)));
+        let cursor = pages.last().map(|page| page.cursor.to_vec()).filter(|cursor| !cursor.is_empty());
+        Ok(RecordPage { records: records.collect::<Result<_>>()?, cursor })
     }
 
     /// Counts the documents.
@@ -153,7 +175,8 @@ impl Scope {
         if query.level != msg::LEVEL_STRICT {
             query.seen = self.client.cluster.clock().now();
         }
-        if query.limit == 0 {
+        // A caller of `page` may never ask for the next one, which would leave the lease behind.
+        if query.limit == 0 && query.max_docs == 0 {
             query.reader = self.client.cluster.dialer.options.name.clone(); // takes a history lease for the cursor
         }
         self.client.read(msg::FIND, &query).await?.pages()
@@ -176,14 +199,18 @@ impl<T: DeserializeOwned + Send + 'static> Aggregate<T> {
 
     async fn run(self) -> Result<Vec<T>> {
         let Self { collection: Collection { scope, .. }, stages, at_time } = self;
-        let client = scope.outside_transaction("pipelines")?;
+        let client = &scope.client;
         // The name of a job makes a pipeline that writes take effect once.
         let writes = stages.last().is_some_and(|stage| stage.contains_key("$out") || stage.contains_key("$merge"));
         let (job, mode) =
             if writes { (client.request_id().document_id(), Mode::Write) } else { (String::new(), Mode::Read) };
         let (collection, pipeline) = (scope.name.to_string(), encode(stages));
         let request = msg::AggregateRequest { collection, pipeline, at_time, job, ..Default::default() };
-        let pages: Vec<msg::AggregatePage> = client.attempts().run(msg::AGGREGATE, &request, mode).await?.pages()?;
+        let response = match &scope.transaction {
+            Some(transaction) => transaction.aggregate(request).await?,
+            None => client.attempts().run(msg::AGGREGATE, &request, mode).await?,
+        };
+        let pages: Vec<msg::AggregatePage> = response.pages()?;
         let results =
             pages.iter().filter(|page| !page.results.is_empty()).map(|page| from_bytes::<Vec<T>>(&page.results));
         Ok(results.collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())

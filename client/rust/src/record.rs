@@ -95,7 +95,7 @@ impl<T: DeserializeOwned> Record<T> {
         let (version, created_at, updated_at) =
             (stored.version, Timestamp(stored.created_at), Timestamp(stored.updated_at));
         let declared = declared_fields::<T>();
-        let wanted = SYSTEM_FIELDS.map(|name| declared.contains(&name));
+        let wanted = SYSTEM_FIELDS.map(|name| declared.is_none_or(|fields| fields.contains(&name)));
         let body = if stored.deleted {
             from_bytes(&Value::Null.to_bytes())
         } else if !wanted.contains(&true) && !has_system_name(&stored.body.0).unwrap_or(true) {
@@ -109,8 +109,10 @@ impl<T: DeserializeOwned> Record<T> {
                 }
             }
             let values = [id.clone(), (version as i64).into(), created_at.date().into(), updated_at.date().into()];
-            let system = SYSTEM_FIELDS.into_iter().zip(values).filter(|(name, _)| declared.contains(name));
-            fields.extend(system.map(|(name, value)| (name.to_owned(), value)));
+            let mut system: Document = SYSTEM_FIELDS.map(String::from).into_iter().zip(values).collect();
+            let declared = declared.map_or_else(|| flattened_system_fields::<T>(&fields, &system), Vec::from);
+            system.retain(|name, _| declared.contains(&name.as_str()));
+            fields.extend(system);
             from_bytes(&value::encode(fields))
         };
         let body =
@@ -131,9 +133,31 @@ fn has_system_name(mut body: &[u8]) -> Option<bool> {
     Some(false)
 }
 
-/// The names of the fields of `T`, if it is a struct or an optional one.
-fn declared_fields<T: DeserializeOwned>() -> &'static [&'static str] {
-    struct Probe<'a>(&'a mut &'static [&'static str]);
+/// The system fields that a struct with `#[serde(flatten)]` declares. Serde does not list its fields, but it
+/// rejects a duplicate of one, whereas a flattened map takes any name.
+fn flattened_system_fields<T: DeserializeOwned>(body: &Document, system: &Document) -> Vec<&'static str> {
+    let mut declared = Vec::new();
+    loop {
+        let unknown = || SYSTEM_FIELDS.into_iter().filter(|name| !declared.contains(name));
+        let duplicates = unknown().filter_map(|name| system.get_key_value(name));
+        let entries: Vec<_> = system.iter().chain(duplicates).chain(body).collect();
+        let mut bytes = Vec::new();
+        _ = rmp::encode::write_map_len(&mut bytes, entries.len() as u32);
+        for (name, value) in entries {
+            bytes.extend(value::encode(name));
+            bytes.extend(value.to_bytes());
+        }
+        let problem = from_bytes::<T>(&bytes).err().map(|error| error.status.message);
+        match unknown().find(|name| problem == Some(format!("duplicate field `{name}`"))) {
+            Some(name) => declared.push(name),
+            None => return declared,
+        }
+    }
+}
+
+/// The names of the fields of `T`, if it is a struct or an optional one. `None`: it has flattened fields.
+fn declared_fields<T: DeserializeOwned>() -> Option<&'static [&'static str]> {
+    struct Probe<'a>(&'a mut Option<&'static [&'static str]>);
 
     impl<'de> Deserializer<'de> for Probe<'_> {
         type Error = de::value::Error;
@@ -150,17 +174,24 @@ fn declared_fields<T: DeserializeOwned>() -> &'static [&'static str] {
         where
             V: Visitor<'de>,
         {
-            *self.0 = fields;
+            *self.0 = Some(fields);
+            self.deserialize_any(visitor)
+        }
+
+        fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
+            if (&visitor as &dyn de::Expected).to_string().starts_with("struct ") {
+                *self.0 = None;
+            }
             self.deserialize_any(visitor)
         }
 
         serde::forward_to_deserialize_any! {
             bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct
-            newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+            newtype_struct seq tuple tuple_struct enum identifier ignored_any
         }
     }
 
-    let mut fields: &[&str] = &[];
+    let mut fields: Option<&[&str]> = Some(&[]);
     _ = T::deserialize(Probe(&mut fields));
     fields
 }

@@ -56,9 +56,10 @@ impl TransactionBuilder {
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        let deadline = deadline_after(self.client.timeout);
+        let call = self.client.attempts();
         loop {
             let transaction = self.begin().await?;
+            call.check_user()?;
             let error = match body(transaction.clone()).await {
                 Ok(value) => match transaction.finish().await {
                     Ok(time) => return Ok(Committed { value, time }),
@@ -70,7 +71,7 @@ impl TransactionBuilder {
             session.roll_back();
             let retry = session.state.try_lock().is_ok_and(|state| state.ended.as_ref().is_some_and(is_conflict));
             let pause = pause(session.begun.attempt);
-            if !retry || Instant::now() + pause >= deadline {
+            if !retry || Instant::now() + pause >= call.deadline {
                 return Err(error);
             }
             self.request.retry = Some(Box::new(session.begun.clone()));
@@ -161,6 +162,11 @@ impl Transaction {
 
     pub(crate) async fn query(&self, query: msg::FindRequest) -> Result<Vec<msg::FindPage>> {
         self.0.request(msg::SESSION_QUERY, &msg::SessionQueryRequest { transaction: self.id(), query }).await?.pages()
+    }
+
+    pub(crate) async fn aggregate(&self, query: msg::AggregateRequest) -> Result<Response> {
+        let request = msg::SessionAggregateRequest { transaction: self.id(), query, ..Default::default() };
+        self.0.request(msg::SESSION_AGGREGATE, &request).await
     }
 }
 

@@ -58,6 +58,8 @@ async fn features() {
     let client = Client::connect(&format!("{}?connections=2", node.url)).await.unwrap();
     let steps = [
         tokio::spawn(typed_documents(client.clone())),
+        tokio::spawn(flattened_structs(client.clone())),
+        tokio::spawn(chrono_and_uuid(client.clone())),
         tokio::spawn(many_documents(client.clone())),
         tokio::spawn(catalog(client.clone())),
         tokio::spawn(read_levels(client.clone())),
@@ -384,4 +386,70 @@ fn installs() {
         cargo.args(["run", "--quiet"]).current_dir(project).env("IDB_URL", &node.url);
         assert_eq!(run(cargo.env("CARGO_TARGET_DIR", source.join("target"))), "visits: Int(1) now, Int(0) before\n");
     }
+}
+
+async fn flattened_structs(client: Client) -> Result<()> {
+    #[derive(Deserialize)]
+    struct Meta {
+        _version: u64,
+    }
+    #[derive(Deserialize)]
+    struct Item {
+        _id: Option<String>,
+        #[serde(flatten)]
+        meta: Meta,
+        #[serde(flatten)]
+        rest: Document,
+    }
+    let stored = doc! { "long": Value::Long(5), "int": -5, "date": DateTime::now() };
+    client.collection("flattened").put("a", &stored).await?;
+    let item = client.collection::<Item>("flattened").get("a").await?.unwrap().body;
+    assert_eq!((item._id.as_deref(), item.meta._version, item.rest), (Some("a"), 1, stored));
+    Ok(())
+}
+
+async fn chrono_and_uuid(client: Client) -> Result<()> {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Inner {
+        #[serde(with = "impossibledb::native")]
+        at: Option<chrono::DateTime<chrono::Utc>>,
+        views: Long,
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Item {
+        #[serde(with = "impossibledb::native")]
+        owners: Vec<uuid::Uuid>,
+        #[serde(flatten)]
+        inner: Inner,
+    }
+    let (id, now) = (uuid::Uuid::from_u128(7), DateTime::now().0);
+    let item = Item { owners: vec![id], inner: Inner { at: Some(now), views: Long(5) } };
+    let items = client.collection("native");
+    items.put(id, &item).await?;
+    let filter = doc! { "_id": id, "owners": id, "at": now, "views": { "$type": "long" } };
+    assert_eq!(items.find(filter).first().await?.unwrap().body, item);
+
+    // This is how the fields are stored without the attribute.
+    let plain = doc! { "owners": [id.as_bytes().to_vec()], "at": now.to_rfc3339(), "views": 5 };
+    client.collection("native").put("plain", &plain).await?;
+    assert_eq!(items.get("plain").await?.unwrap().body, item);
+
+    #[derive(Debug, Deserialize)]
+    struct Text {
+        #[serde(rename = "at")]
+        _at: String,
+    }
+    let error = client.collection::<Text>("native").get(id).await.unwrap_err();
+    assert!(error.to_string().contains("impossibledb::native"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_write_is_not_retried_as_another_user() {
+    let node = Node::start("logout", &[]);
+    let client = Client::connect(&node.url).await.unwrap();
+    let mut write = client.collection::<Document>("c").find(doc! {}).delete().boxed();
+    assert!((&mut write).now_or_never().is_none());
+    client.logout();
+    assert_eq!(code(write.await), Code::OUTCOME_UNKNOWN);
 }

@@ -34,6 +34,8 @@ pub(crate) enum Mode {
 pub(crate) struct Call<'a> {
     pub cluster: &'a Cluster,
     pub deadline: Instant,
+    /// Request IDs are scoped by user, so a retry after another login could apply twice.
+    login_number: u64,
     route: Option<Route>,
     failures: u32,
     faults: u32,
@@ -41,7 +43,16 @@ pub(crate) struct Call<'a> {
 
 impl<'a> Call<'a> {
     pub fn new(cluster: &'a Cluster, timeout: Duration) -> Self {
-        Self { cluster, deadline: deadline_after(timeout), route: None, failures: 0, faults: 0 }
+        let login_number = cluster.dialer.login_number();
+        Self { cluster, login_number, deadline: deadline_after(timeout), route: None, failures: 0, faults: 0 }
+    }
+
+    /// Fails if the client's user has changed since the call began.
+    pub fn check_user(&self) -> Result<()> {
+        if self.login_number != self.cluster.dialer.login_number() {
+            return Err(Error::new(Code::NOT_LOGGED_IN, "the client's user changed during the request"));
+        }
+        Ok(())
     }
 
     /// Chooses the node of the next attempt. It returns the epoch for a direct request, or else 0.
@@ -56,6 +67,7 @@ impl<'a> Call<'a> {
         let node = &self.route.as_ref().expect("a route is chosen first").node;
         let connection = timeout_at(self.deadline, node.connect(&self.cluster.dialer)).await;
         let connection = connection.map_err(|_| Error::new(Code::TIMEOUT, "timed out while connecting"))??;
+        self.check_user()?;
         let response = connection.call(kind, request, self.deadline).await;
         if response.is_err() && connection.is_closed() {
             node.mark_down();

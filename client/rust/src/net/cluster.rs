@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Call, Connection, Mode, codec::Id, dial::Dialer, lock, msg, random};
-use crate::{Code, Error, Options, RequestId, Result};
+use crate::{Code, Credentials, Error, Options, RequestId, Result};
 
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
@@ -87,6 +87,7 @@ pub(crate) struct Route {
 
 #[derive(Default)]
 struct View {
+    cluster_id: String,
     epoch: u64,
     /// The shard group of each partition.
     owners: Vec<u32>,
@@ -107,12 +108,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub async fn connect(options: Options) -> Result<Arc<Self>> {
+    pub async fn connect(options: Options, credentials: Option<Credentials>) -> Result<Arc<Self>> {
         let nodes = options.hosts.iter().map(|address| Node::new(address, &options)).collect();
-        let cluster_id = options.cluster.clone().map(Into::into).unwrap_or_default();
         let clock = Clock { start: Instant::now(), at_start: Arc::default() };
         let cluster = Arc::new(Self {
-            dialer: Arc::new(Dialer { options, clock, cluster_id }),
+            dialer: Arc::new(Dialer::new(options, credentials, clock)),
             view: Mutex::new(View { nodes, ..View::default() }),
             outdated: Arc::default(),
         });
@@ -191,11 +191,11 @@ impl Cluster {
         let topology: msg::Topology =
             Call::new(self, timeout).run(msg::TOPOLOGY, &request, Mode::Read).await?.single()?;
         let options = &self.dialer.options;
-        self.dialer.cluster_id.get_or_init(|| topology.cluster_id);
         let view = &mut *lock(&self.view);
-        if topology.epoch < view.epoch {
+        if topology.epoch < view.epoch && topology.cluster_id == view.cluster_id {
             return Ok(());
         }
+        view.cluster_id = topology.cluster_id;
         let mut known: HashMap<_, _> = view.nodes.drain(..).map(|node| (node.address.clone(), node)).collect();
         let mut nodes = HashMap::new();
         for address in topology.nodes.iter().map(|info| &info.client_addr).chain(&options.hosts) {

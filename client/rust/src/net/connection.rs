@@ -92,6 +92,11 @@ impl Connection {
         self.in_flight.add_permits(hello.max_in_flight.saturating_sub(1) as usize);
     }
 
+    pub fn close(&self, cause: &str) {
+        self.shared.close(self.shared.error(Code::OUTCOME_UNKNOWN, cause));
+        self.task.abort();
+    }
+
     pub fn is_closed(&self) -> bool {
         lock(&self.shared.state).closed || self.task.is_finished()
     }

@@ -1,6 +1,7 @@
 //! Opening a connection: TCP, TLS, Hello and login.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, Weak};
 use std::{num::NonZeroU32, time::Duration};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -10,8 +11,8 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsConnector, rustls};
 
 use super::cluster::Clock;
-use super::{Connection, deadline_after, msg, random, tls};
-use crate::{Code, Error, Options, Result, Secret};
+use super::{Connection, deadline_after, lock, msg, random, tls};
+use crate::{Code, Credentials, Error, Options, Result, Secret};
 
 const PROTOCOL: u32 = 2;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,10 +22,61 @@ pub(crate) struct Dialer {
     pub options: Options,
     pub clock: Clock,
     /// The cluster that all nodes must belong to: the configured one, or the first that responds.
-    pub cluster_id: OnceLock<String>,
+    expected: Mutex<ExpectedCluster>,
+    login: Mutex<Login>,
+    /// Counts the changes of the user. It is written while `login` is locked.
+    login_number: AtomicU64,
+}
+
+#[derive(Clone)]
+struct ExpectedCluster {
+    id: String,
+    dev_port: u32,
+}
+
+/// The current credentials, and the connections that have used them.
+struct Login {
+    credentials: Option<Credentials>,
+    connections: Vec<Weak<Connection>>,
 }
 
 impl Dialer {
+    pub fn new(options: Options, credentials: Option<Credentials>, clock: Clock) -> Self {
+        let expected = Mutex::new(ExpectedCluster { id: options.cluster.clone().unwrap_or_default(), dev_port: 0 });
+        let login = Mutex::new(Login { credentials, connections: Vec::new() });
+        Self { options, clock, expected, login, login_number: 0.into() }
+    }
+
+    pub fn login_number(&self) -> u64 {
+        self.login_number.load(SeqCst)
+    }
+
+    /// Closes all connections, and returns the new login number.
+    pub fn set_credentials(&self, credentials: Option<Credentials>) -> u64 {
+        let mut login = lock(&self.login);
+        login.credentials = credentials;
+        for connection in login.connections.drain(..).filter_map(|weak| weak.upgrade()) {
+            connection.close("the client's user changed");
+        }
+        self.login_number.fetch_add(1, SeqCst) + 1
+    }
+
+    /// Returns the credentials of a new connection, which closes when they change.
+    fn register(&self, connection: &Arc<Connection>) -> Option<Credentials> {
+        let mut login = lock(&self.login);
+        login.connections.retain(|weak| weak.strong_count() > 0);
+        login.connections.push(Arc::downgrade(connection));
+        login.credentials.clone()
+    }
+
+    /// Adopts the first cluster that responds, or the one that has replaced it after a restart of `idb dev`.
+    fn identify(&self, hello: msg::HelloReply) {
+        let mut expected = lock(&self.expected);
+        if expected.id.is_empty() || expected.dev_port != 0 && expected.dev_port == hello.dev_port {
+            *expected = ExpectedCluster { id: hello.cluster_id, dev_port: hello.dev_port };
+        }
+    }
+
     pub async fn dial(self: Arc<Self>, address: String) -> Result<Arc<Connection>> {
         let limit = DIAL_TIMEOUT.max(self.options.silence.saturating_mul(2));
         let timed_out = |_| Error::new(Code::UNAVAILABLE, format!("{address}: connecting timed out"));
@@ -62,12 +114,14 @@ impl Dialer {
     }
 
     async fn greet(&self, connection: &Arc<Connection>) -> Result<()> {
+        let expected = lock(&self.expected).clone();
         let hello = msg::Hello {
             magic: "idb".into(),
             min_version: PROTOCOL,
             max_version: PROTOCOL,
             client: self.options.name.clone(),
-            cluster_id: self.cluster_id.get().cloned().unwrap_or_default(),
+            cluster_id: expected.id,
+            dev_port: expected.dev_port,
             signs: true,
         };
         let response = connection.call(msg::HELLO, &hello, deadline_after(LOGIN_TIMEOUT)).await;
@@ -78,11 +132,14 @@ impl Dialer {
         };
         connection.set_limits(&reply);
         self.clock.observe(reply.now);
-        if let Some(token) = &self.options.token {
-            let until = send_token(connection, token).await?;
-            tokio::spawn(renew_token(Arc::downgrade(connection), token.clone(), until, self.clock.clone()));
-        } else if let (Some(user), Some(password)) = (&self.options.user, &self.options.password) {
-            scram(connection, user, &password.get().await?).await?;
+        self.identify(reply);
+        match self.register(connection) {
+            Some(Credentials::Token(token)) => {
+                let until = send_token(connection, &token).await?;
+                tokio::spawn(renew_token(Arc::downgrade(connection), token, until, self.clock.clone()));
+            }
+            Some(Credentials::Password(user, password)) => scram(connection, &user, &password.get().await?).await?,
+            None => {}
         }
         Ok(())
     }

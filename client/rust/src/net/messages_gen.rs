@@ -31,9 +31,10 @@ pub const SESSION_WRITE: u8 = 59;
 pub const SESSION_COMMIT: u8 = 62;
 pub const SESSION_ROLLBACK: u8 = 63;
 pub const CALL: u8 = 138;
+pub const SESSION_AGGREGATE: u8 = 139;
 
 messages! {
-    AggregatePage { results: Box<[u8]>, time: u64, stages: Vec<StageRun> } []
+    AggregatePage { results: Box<[u8]>, time: u64, stages: Vec<StageRun> } [missing: Vec<String>]
     AggregateRequest { collection: String, pipeline: Box<[u8]>, r#let: Box<[u8]>, collation: Box<[u8]>, foreign: bool, at_time: u64, explain: bool, job: String } [max_cost: u64, plan_only: bool]
     AlterRequest { name: String, action: u8, request_id: RequestID, options: CollectionOptions, set_retention: bool, set_versions: bool, index: IndexInfo, view: View } [policy: PolicyChange, to: String, rename: u8, number: u32, to_number: u32, set_capped_documents: bool]
     BalanceInfo { balance: u32, proposals: Vec<ProposalInfo> } []
@@ -66,8 +67,8 @@ messages! {
     GetResult { error: Option<Box<Error>>, doc: Document } []
     GroupInfo { id: u32, replicas: Vec<String>, leader: String, term: u64, preferred: String } []
     GroupRole { group: String, role: String } []
-    Hello { magic: String, min_version: u32, max_version: u32, client: String, cluster_id: String, signs: bool } []
-    HelloReply { version: u32, server: String, node_id: String, cluster_id: String, now: u64, max_frame: u32, max_document: u32, max_in_flight: u32, topology_epoch: u64, traces: bool } []
+    Hello { magic: String, min_version: u32, max_version: u32, client: String, cluster_id: String, signs: bool } [dev_port: u32]
+    HelloReply { version: u32, server: String, node_id: String, cluster_id: String, now: u64, max_frame: u32, max_document: u32, max_in_flight: u32, topology_epoch: u64, traces: bool } [dev_port: u32]
     HistoryReply { versions: Vec<Document>, more: bool, cost: Cost } []
     HistoryRequest { collection: String, epoch: u64, direct: bool, id: Id, before: u64, limit: u32, no_body: bool } []
     IndexField { path: String, descending: bool, hashed: bool } []
@@ -89,6 +90,7 @@ messages! {
     MoveInfo { number: u64, partition: u32, from: u32, to: u32, phase: String, tries: u64, reason: String } []
     NewEvent { r#type: String, data: Raw, metadata: Raw } []
     NodeInfo { id: String, client_addr: String, peer_addr: String, httpaddr: String, region: String, zone: String, incarnation: String, level: u32 } []
+    PipelineSource { collection: String, own: Vec<Document> } []
     PlanOther { index: String, how: String, cost: u64, why: String } []
     PlanStep { depth: u32, what: String, index: String, expected: u64, rows: u64 } []
     Policy { kind: String, version: u64, time: u64, body: Box<[u8]> } []
@@ -100,6 +102,7 @@ messages! {
     RecoveryInfo { id: String, time: u64, groups: Vec<RecoveredGroup>, lost: Vec<LostNode> } []
     ReplicaInfo { group: u32, node: String, generation: u64, leaving: bool, joining: bool } []
     RequestID { time: u64, random: [u8; 16] } []
+    SessionAggregateRequest { transaction: RequestID, query: AggregateRequest, sources: Vec<PipelineSource> } []
     SessionBeginReply { transaction: RequestID, id: RequestID, born: u64, attempt: u32 } []
     SessionBeginRequest { read_only: bool, at_time: u64, timeout_millis: u32, idle_millis: u32, retry: Option<Box<SessionBeginReply>> } []
     SessionEndRequest { transaction: RequestID, token: Box<[u8]> } []

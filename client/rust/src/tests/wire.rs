@@ -98,7 +98,15 @@ fn urls() {
     for url in ["", "http://a", "a:0", "a:x", "::1", "a/path", "a?x=1", "a?timeout=5", "a?connections=0", "u@a"] {
         assert!(check(url).is_err(), "{url}");
     }
-    for url in ["idb://u:secret@a", "idb://u%3Asecret@a", "x://u:secret@a", "u:secret?secret@a", "u:1?secret@a"] {
+    for url in [
+        "idb://u:secret@a:0",
+        "u:secret@a?password_file=p",
+        "a?token=secret&token_file=t",
+        "idb://u%3Asecret@a",
+        "x://u:secret@a",
+        "u:secret?secret@a",
+        "u:1?secret@a",
+    ] {
         assert!(!check(url).unwrap_err().to_string().contains("secret"), "{url}");
     }
 }

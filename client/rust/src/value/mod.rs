@@ -4,7 +4,7 @@ pub(crate) mod id;
 mod scalars;
 mod serialize;
 
-pub use scalars::{DateTime, Decimal, ObjectId, Uuid};
+pub use scalars::{DateTime, Decimal, Long, ObjectId, Uuid};
 pub(crate) use serialize::{from_bytes, to_document, to_value};
 
 /// An object whose fields keep their order. [`doc!`](crate::doc) builds one.
@@ -155,7 +155,7 @@ conversions! {
     Bytes: &[u8], Vec<u8>;
     DateTime: DateTime, chrono::DateTime<chrono::Utc>, std::time::SystemTime;
     ObjectId: ObjectId;
-    Uuid: Uuid;
+    Uuid: Uuid, uuid::Uuid;
     Document: Document;
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::{Code, Error, Result, Value};
 
-/// A date with nanosecond precision. A plain [`chrono::DateTime`] in a struct is stored as a string.
+/// A date with nanosecond precision. For a [`chrono::DateTime`] in a struct, see [`native`](crate::native).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DateTime(pub chrono::DateTime<chrono::Utc>);
 
@@ -21,6 +21,34 @@ pub struct ObjectId(pub [u8; 12]);
 /// A UUID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
+
+impl From<uuid::Uuid> for Uuid {
+    fn from(uuid: uuid::Uuid) -> Self {
+        Self(uuid.into_bytes())
+    }
+}
+
+/// An integer that is stored with 64 bits, even if it fits into 32.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Long(pub i64);
+
+impl From<Long> for Value {
+    fn from(Long(n): Long) -> Self {
+        i32::try_from(n).map_or(Self::Int(n), Self::Long)
+    }
+}
+
+impl Serialize for Long {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Value::from(*self).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Long {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        i64::deserialize(deserializer).map(Self)
+    }
+}
 
 macro_rules! scalars {
     ($($name:ident),+) => {$(

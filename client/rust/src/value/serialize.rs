@@ -1,6 +1,6 @@
 //! Conversions between values and the caller's types, through serde and MessagePack.
 
-use std::fmt;
+use std::{cell::Cell, fmt};
 
 use serde::de::{self, DeserializeOwned, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -10,10 +10,24 @@ use crate::{Code, Document, Error, Result, Value};
 /// Above the servers' limit of 100 levels, and low enough for the stack of a task.
 const MAX_DEPTH: usize = 128;
 
+thread_local! {
+    /// Set during `from_bytes`. Serde buffers flattened fields, and then calls every format human-readable.
+    static DECODING: Cell<bool> = const { Cell::new(false) };
+}
+
 pub(crate) fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
     deserializer.set_max_depth(MAX_DEPTH);
-    T::deserialize(&mut deserializer).map_err(|error| Error::new(Code::BAD_DOCUMENT, error))
+    let outer = DECODING.replace(true);
+    let result = T::deserialize(&mut deserializer);
+    DECODING.set(outer);
+    result.map_err(|error| {
+        let mut message = error.to_string();
+        if message.starts_with("invalid type: newtype struct") {
+            message += r#" (a field of chrono or uuid needs #[serde(with = "impossibledb::native")])"#;
+        }
+        Error::new(Code::BAD_DOCUMENT, message)
+    })
 }
 
 /// The encoding that `rmp_serde` writes is not canonical, so a document passes through [`Value`].
@@ -56,7 +70,7 @@ impl Serialize for Value {
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let binary = !deserializer.is_human_readable();
+        let binary = !deserializer.is_human_readable() || DECODING.get();
         deserializer.deserialize_any(ValueVisitor { binary })
     }
 }
