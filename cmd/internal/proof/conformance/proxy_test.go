@@ -23,10 +23,10 @@ const referenceName = "conformance-reference"
 
 // fault is what happens to the next requests of some kinds.
 type fault struct {
-	Do     string   // cut, drop, truncate, delay, stall or down
+	Do     string   // cut, drop, truncate, delay, throttle, stall or down
 	Kinds  []string // by their names in metrics
 	Times  int      // 0: until the faults are healed
-	Millis int      // of a delay
+	Millis int      // of a delay, or of a throttled request
 }
 
 // network is the proxies in front of all nodes.
@@ -34,6 +34,7 @@ type network struct {
 	mu      sync.Mutex
 	fault   *fault
 	hits    int // requests that the fault has affected
+	cancels int // requests that the client gave up during a throttle
 	links   map[*link]bool
 	servers map[string]int // by kind: the node that got the last request
 	workers sync.WaitGroup
@@ -132,10 +133,29 @@ func (n *network) requests(l *link) {
 		if err != nil || !n.admit(l, frame, id) {
 			return
 		}
-		if _, err := l.server.Write(frame); err != nil {
+		var f *fault
+		n.locked(func() { f = l.pending[id] })
+		if err := l.send(frame, f); err != nil {
 			return
 		}
 	}
+}
+
+// send forwards a request, in even pieces if the fault throttles it.
+func (l *link) send(frame []byte, f *fault) error {
+	if f == nil || f.Do != "throttle" {
+		_, err := l.server.Write(frame)
+		return err
+	}
+	const pieces = 100
+	pace := time.Tick(time.Duration(f.Millis) * time.Millisecond / pieces)
+	for piece := range slices.Chunk(frame, len(frame)/pieces+1) {
+		<-pace
+		if _, err := l.server.Write(piece); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // admit applies the fault to a request, and reports whether the connection stays open.
@@ -152,6 +172,9 @@ func (n *network) admit(l *link, frame []byte, id uint64) bool {
 	name := kind.String()
 	n.servers[name] = l.node
 	f := n.fault
+	if f != nil && f.Do == "throttle" && kind == api.KindCancel {
+		n.cancels++
+	}
 	if f == nil || f.Do != "down" && !slices.Contains(f.Kinds, name) || f.Times > 0 && n.hits >= f.Times {
 		return true
 	}
@@ -181,7 +204,7 @@ func (n *network) responses(l *link) {
 		switch {
 		case stalled:
 			continue
-		case f == nil:
+		case f == nil, f.Do == "throttle":
 		case f.Do == "delay":
 			select {
 			case <-l.done.Done():
@@ -211,7 +234,7 @@ func (n *network) inject(f *fault) (hits int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	hits = n.hits
-	n.fault, n.hits = f, 0
+	n.fault, n.hits, n.cancels = f, 0, 0
 	for l := range n.links {
 		if !l.reference && f != nil && f.Do == "down" || f == nil && l.stalled {
 			l.close()

@@ -32,10 +32,12 @@ type step struct {
 	Result, Error     json.RawMessage
 	Until, MayFail    bool
 	Save              string
+	Message           string // a regular expression for the error
 
-	Fault *fault
-	Heal  bool
-	Kill  string
+	Fault      *fault
+	Heal       bool
+	Kill       string
+	RestartDev bool
 }
 
 func loadScenarios(t *testing.T) (all []scenario) {
@@ -91,7 +93,16 @@ func (r *run) step(st step) error {
 	switch {
 	case st.Fault != nil:
 		r.network.inject(st.Fault)
+	case st.RestartDev:
+		err := r.dev.restart()
+		r.variables["dev"] = r.dev.url()
+		return err
 	case st.Heal:
+		var cancels int
+		r.network.locked(func() { cancels = r.network.cancels })
+		if cancels > 0 {
+			return errors.New("the client gave up a request that was making progress")
+		}
 		if r.network.inject(nil) == 0 {
 			return errors.New("the fault affected no request")
 		}
@@ -127,13 +138,15 @@ func (r *run) call(st step) error {
 			field, want = "error", st.Error
 		}
 		got, ok := response[field]
+		ok = ok && regexp.MustCompile(st.Message).Match(got)
 		if st.MayFail || ok && (len(want) == 0 || matches(decode(want), decode(got), field == "error")) {
 			r.save(st.Save, decode(got))
 			return nil
 		}
 		if !st.Until || !ok || repeats == mostRepeats {
 			text, _ := json.Marshal(response)
-			return fmt.Errorf("%w to %.500s\n got %.1000s\nwant the %s %.1000s", errMismatch, request, text, field, want)
+			return fmt.Errorf("%w to %.500s\n got %.1000s\nwant the %s %.1000s %s",
+				errMismatch, request, text, field, want, st.Message)
 		}
 	}
 }

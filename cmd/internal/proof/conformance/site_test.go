@@ -1,8 +1,10 @@
 package conformance
 
 import (
+	"bufio"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,6 +23,7 @@ type site struct {
 	variables   map[string]string
 	reference   *adapter
 	collections int
+	dev         dev
 }
 
 // proxied puts proxies in front of each node, which advertises them.
@@ -48,7 +51,10 @@ func startSite(t *testing.T, overHTTP bool) *site {
 	t.Cleanup(s.network.workers.Wait)
 	proxies := &proxied{Site: chaos.Loopback(), t: t, network: s.network}
 	s.cluster = startCluster(t, chaos.Options{Site: proxies})
+	s.dev = dev{dir: t.TempDir(), overHTTP: overHTTP}
+	t.Cleanup(s.dev.stop)
 	s.variables = startSecured(t, overHTTP)
+	s.variables["large"] = strings.Repeat("x", 1<<20)
 	if s.variables["url"] = "idb://" + strings.Join(proxies.clients, ","); overHTTP {
 		s.variables["url"] = "http://" + strings.Join(proxies.gateways, ",")
 	}
@@ -72,7 +78,7 @@ func startCluster(t *testing.T, o chaos.Options) *chaos.Cluster {
 	return c
 }
 
-// startSecured starts a node with TLS, a user and an API key, and returns the variables that describe it.
+// startSecured starts a node with TLS, users, an API key and a policy, and returns the variables that describe it.
 func startSecured(t *testing.T, overHTTP bool) map[string]string {
 	dir := t.TempDir()
 	path := func(name string) string { return filepath.Join(dir, name) }
@@ -96,12 +102,81 @@ func startSecured(t *testing.T, overHTTP bool) map[string]string {
 	}})
 	_, err := c.Command(t.Context(), "user", "create", "ada", "--role", "admin", "--password-file", path("ada.password"))
 	must(t, err)
-	key, err := c.Command(t.Context(), "key", "create", "reports", "--role", "reader",
-		"--addr", "idb://ada@"+c.Addrs()+"/?password_file="+path("ada.password"))
-	must(t, err)
+	admin := func(args ...string) string {
+		addr := "idb://ada@" + c.Addrs() + "/?password_file=" + path("ada.password")
+		out, err := c.Command(t.Context(), append(args, "--addr", addr)...)
+		must(t, err)
+		return out
+	}
+	key := admin("key", "create", "reports", "--role", "reader")
+	for _, name := range []string{"bob", "eve"} {
+		must(t, os.WriteFile(path(name+".password"), []byte("password of "+name), 0o600))
+		admin("user", "create", name, "--role", "reader", "--password-file", path(name+".password"))
+		admin("put", "notes", name, `{"owner": "`+name+`"}`)
+	}
+	must(t, os.WriteFile(path("policy"), []byte(`{"roles": {"reader": {"read": {"owner": "$$user.id"}}}}`), 0o600))
+	admin("policy", "set", "notes", "--file", path("policy"))
 	variables := map[string]string{"scheme": "idb", "secured": c.Addrs(), "files": dir, "key": strings.TrimSpace(key)}
 	if overHTTP {
 		variables["scheme"], variables["secured"] = "http", c.Nodes[0].HTTPAddr
 	}
 	return variables
+}
+
+// dev is an idb dev with temporary data, which keeps its port across restarts.
+type dev struct {
+	dir      string
+	overHTTP bool
+	port     int
+	cmd      *exec.Cmd
+}
+
+func (d *dev) url() string {
+	if d.overHTTP {
+		return fmt.Sprint("http://127.0.0.1:", d.port+2)
+	}
+	return fmt.Sprint("idb://127.0.0.1:", d.port)
+}
+
+func (d *dev) restart() (err error) {
+	if d.port != 0 {
+		return d.start()
+	}
+	for range 5 { // a port may be in use
+		d.port = 12_000 + 4*rand.N(1000)
+		if err = d.start(); err == nil {
+			break
+		}
+	}
+	return err
+}
+
+func (d *dev) start() error {
+	d.stop()
+	cmd := exec.Command(*idb, "dev", "--port", fmt.Sprint(d.port))
+	cmd.Env = []string{"TMPDIR=" + d.dir, "IDB_URL=" + d.url()}
+	stderr, err := cmd.StderrPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return err
+	}
+	d.cmd = cmd
+	var last string
+	for lines := bufio.NewScanner(stderr); lines.Scan(); {
+		last = lines.Text()
+		if strings.Contains(last, "ready in") {
+			return nil
+		}
+	}
+	return fmt.Errorf("idb dev did not start: %s", last)
+}
+
+func (d *dev) stop() {
+	if d.cmd != nil {
+		_ = d.cmd.Process.Kill()
+		_ = d.cmd.Wait()
+		d.cmd = nil
+	}
 }

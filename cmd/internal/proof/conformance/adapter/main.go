@@ -36,6 +36,7 @@ func (v value) id() string { return client.ID(doc.Raw(v)) }
 
 type request struct {
 	Op, Collection, Name, Stream string
+	User, Password, Kind         string
 	URL, Token                   string
 	TimeoutMs                    int
 
@@ -43,8 +44,8 @@ type request struct {
 	IDs                        []value
 	Document, Update, Filter   json.RawMessage
 	Sort, Projection, Pipeline value
-	Keys                       value
-	Skip, Limit                int
+	Keys, Settings             value
+	Skip, Limit, Size          int
 	At                         uint64 `json:",string"`
 	IfVersion, ExpectedVersion *uint64
 	Unique, Stale              bool
@@ -110,8 +111,15 @@ func (a *adapter) connect(ctx context.Context, q *request) (err error) {
 	timeout := time.Duration(q.TimeoutMs) * time.Millisecond
 	opts := []client.Option{client.WithTimeout(timeout), client.WithConnectTimeout(timeout)}
 	if q.Token != "" {
-		opts = append(opts, client.WithToken(func(context.Context) (string, error) { return q.Token, nil }))
+		opts = append(opts, q.credentials())
 	}
 	a.db, err = client.Dial(ctx, q.URL, opts...)
 	return err
+}
+
+func (q *request) credentials() client.Option {
+	if q.User != "" {
+		return client.WithUser(q.User, q.Password)
+	}
+	return client.WithToken(func(context.Context) (string, error) { return q.Token, nil })
 }

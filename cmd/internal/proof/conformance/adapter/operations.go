@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -118,6 +119,26 @@ func (a *adapter) run(ctx context.Context, q *request) (any, error) {
 	switch q.Op {
 	case "get":
 		return found(c.Get(ctx, q.ID.id(), q.readOptions()...))
+	case "login":
+		return nil, a.db.Login(ctx, q.credentials())
+	case "logout":
+		a.db.Logout()
+		return nil, nil
+	case "findAs":
+		db, err := a.db.AsUser(ctx, q.credentials())
+		if err != nil {
+			return nil, err
+		}
+		defer db.Close()
+		return collect(db.Collection(q.Collection).Find(ctx, q.Filter), document)
+	case "writeBack":
+		exact, err := client.Get[doc.Ordered](ctx, c, q.ID.id())
+		if err == nil {
+			_, err = c.Put(ctx, q.ID.id(), exact)
+		}
+		return nil, err
+	case "pages":
+		return pages(ctx, c, q)
 	case "getMany":
 		var ids []string
 		for _, id := range q.IDs {
@@ -280,8 +301,28 @@ func (a *adapter) bulk(ctx context.Context, c *client.Collection, writes []reque
 	return list, nil
 }
 
+// pages reads each page with a new query, from the cursor of the previous one.
+func pages(ctx context.Context, c *client.Collection, q *request) (all [][]string, err error) {
+	var cursor []byte
+	for {
+		it := c.FindIterator(q.Filter, append(q.readOptions(), client.PageSize(q.Size), client.FromCursor(cursor))...)
+		var ids []string
+		for len(ids) < q.Size && it.Next(ctx) {
+			ids = append(ids, it.Document().ID)
+		}
+		all = append(all, ids)
+		cursor = it.Cursor()
+		if len(cursor) == 0 || it.Err() != nil {
+			return all, it.Err()
+		}
+	}
+}
+
 func createIndex(ctx context.Context, c *client.Collection, q *request) error {
-	x := client.Index{Name: q.Name, Unique: q.Unique}
+	x := client.Index{Name: q.Name, Unique: q.Unique, Kind: q.Kind}
+	if q.Settings != nil {
+		x.Options = doc.Raw(q.Settings)
+	}
 	for it := doc.Raw(q.Keys).Iter(); it.Next(); {
 		field := string(it.Key())
 		if order, _ := it.Value().Int(); order < 0 {
@@ -304,7 +345,7 @@ func (a *adapter) transaction(ctx context.Context, q *request) (results []any, e
 				a.respond("paused", nil)
 				a.input.Scan()
 			}
-			result, err := step(ctx, tx, q.Collection, &q.Steps[i])
+			result, err := step(ctx, tx, cmp.Or(q.Steps[i].Collection, q.Collection), &q.Steps[i])
 			if err != nil {
 				return err
 			}
@@ -323,6 +364,8 @@ func step(ctx context.Context, tx *client.Tx, collection string, q *request) (an
 		return found(c.Get(ctx, q.ID.id()))
 	case "find":
 		return collect(c.Find(ctx, q.Filter, q.readOptions()...), document)
+	case "aggregate":
+		return collect(c.Aggregate(ctx, doc.Raw(q.Pipeline)), func(row client.Raw) any { return value(row) })
 	case "put":
 		return nil, c.Put(q.ID.id(), q.Document, q.writeOptions()...)
 	case "insert":
