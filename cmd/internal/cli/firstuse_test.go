@@ -185,6 +185,7 @@ func FuzzStrictJSON(f *testing.F) {
 		f.Add(c.Typed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
+		_, _, _ = shellWords(text) // must not panic
 		strict := strictJSON(text)
 		if got := strictJSON("{a:" + strict + "}"); json.Valid([]byte(strict)) && got != `{"a":`+strict+"}" {
 			t.Errorf("%q became %q", strict, got)

@@ -30,8 +30,9 @@ func (a *app) shellCommand() *cli.Command {
 		Usage: "start an interactive shell",
 		Description: `Runs idb commands interactively, without the "idb" prefix. JSON needs no shell
 quoting and can span lines. Field names need no quotes, strings can use single
-quotes, and trailing commas are allowed. Tab completes commands, collections, field
-names and operators.
+quotes, and trailing commas are allowed. Values can be ObjectId("…"), ISODate("…"),
+NumberDecimal("…"), NumberLong("…"), UUID("…") or /regex/i. A date without a zone is
+in UTC. Tab completes commands, collections, field names and operators.
 
   begin, commit, rollback   control a transaction
   \explain COMMAND          show the query plan

@@ -231,6 +231,8 @@ func jsonEnd(s string) (int, error) {
 		case inString && c == '\n':
 			i = len(s) // no string goes on in the next line
 		case inString:
+		case c == '/': // a regular expression may have quotes and brackets
+			i += max(len(leadingRegex.FindString(s[i:]))-1, 0)
 		case c == '{' || c == '[':
 			depth++
 		case c == '}' || c == ']':
