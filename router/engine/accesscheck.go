@@ -43,9 +43,12 @@ func (s *Session) checkAccess(ctx context.Context, req *api.AccessRequest) (*api
 	if subject := scope.Subject(); subject != nil {
 		decision.Roles = subject.Roles
 	}
+	own := s.e.Auth.ScopeOf(s.caller)
 	denial := s.e.Auth.Authorize(who, kind, sample)
 	switch {
 	case denial != nil || q.Operation == api.AccessManage:
+	case who != s.caller && readsStored(&q) && own.Restricted(q.Collection) && own.Rules(q.Collection).ConcealsFields():
+		return nil, own.Denial(api.RightRead, q.Collection) // the other user's view could have those fields
 	case q.ID != "" || q.Document != nil:
 		if decision.Document, denial, e = s.decide(ctx, &q, rules); e != nil {
 			return nil, e
@@ -57,6 +60,11 @@ func (s *Session) checkAccess(ctx context.Context, req *api.AccessRequest) (*api
 		decision.Reason = strings.TrimSuffix(strings.TrimPrefix(denial.Message, "permission denied: "), " (see idb access why)")
 	}
 	return &api.AccessReply{Decision: decision}, nil
+}
+
+// readsStored reports whether a query is decided on a stored document.
+func readsStored(q *api.AccessQuery) bool {
+	return q.ID != "" && q.Document == nil && q.Operation != api.AccessInsert
 }
 
 // completeRules reads the lookups of some rules, and describes the result. Without the read permission on their

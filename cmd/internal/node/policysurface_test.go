@@ -230,3 +230,20 @@ func testUserLimits(t *testing.T, s *securedDev) {
 	s.must(limit(client.UserLimits{Roles: "*"}))
 	expect("no limits", limited(), none)
 }
+
+// A check for another user reveals no field that is concealed from the caller.
+func TestAccessCheckKeepsFieldsConcealed(t *testing.T) {
+	t.Parallel()
+	s := startSecured(t)
+	s.put("tasks", "mine", client.D{"owner": "member", "notes": "secret"})
+	s.user("member", client.Grant{Rights: api.RightRead, On: "tasks"}, client.Grant{Rights: api.RightUsers, On: "*"})
+	s.setPolicy("tasks", tasksPolicy)
+	web := newAPIClient(t, s.Nodes()[0], basicAuth("member"))
+	for query, want := range map[string]string{
+		`"read","id":"mine"`: "403 …",
+		`"update","id":"mine","change":{"$inc":{"notes":1}}`: "403 …",
+		`"read","document":{"notes":"example"}`:              `200 {"allowed":true,…`,
+	} {
+		web.want(`POST tasks/access {"user":"admin","operation":`+query+"}", want)
+	}
+}
