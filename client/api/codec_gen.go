@@ -113,6 +113,7 @@ var kindNames = [256]string{
 	KindGroupDrain:       "group_drain",
 	KindMongoHeartbeat:   "mongo_heartbeat",
 	KindMongoProfile:     "mongo_profile",
+	KindClients:          "clients",
 	KindRewrite:          "rewrite",
 	KindGroupStored:      "group_stored",
 	KindGroupErase:       "group_erase",
@@ -3531,6 +3532,33 @@ func (m *HelloReply) EncodeMsgpack(enc *msgpack.Encoder) error {
 func (m *HelloReply) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack(dec, m) }
 
 // AppendTo appends the encoding.
+func (m *Histogram) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = appendArray(dst, len(m.Counts))
+	for i := range m.Counts {
+		dst = msgp.AppendUint64(dst, m.Counts[i])
+	}
+	return dst
+}
+
+func (m *Histogram) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Histogram) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Counts, nil, "counts", maxListed); m.Counts != nil {
+		for i := range m.Counts {
+			m.Counts[i] = r.uint64()
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *HistoryLease) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 9)
 	dst = msgp.AppendString(dst, m.Reader)
@@ -5815,7 +5843,12 @@ func (m *MetricHistoryRequest) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *MetricSample) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 8)
+	n := 8
+	switch {
+	case m.Latency != nil:
+		n = 9
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendUint64(dst, m.Time)
 	dst = msgp.AppendUint64(dst, m.Millis)
 	dst = msgp.AppendUint64(dst, m.Requests)
@@ -5824,6 +5857,14 @@ func (m *MetricSample) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendUint64(dst, m.Syncs)
 	dst = msgp.AppendUint64(dst, m.SyncMicros)
 	dst = msgp.AppendUint64(dst, m.DiskFreeBytes)
+	if n == 8 {
+		return dst
+	}
+	if m.Latency == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Latency.AppendTo(dst)
+	}
 	return dst
 }
 
@@ -5843,6 +5884,12 @@ func (m *MetricSample) decode(r *reader) {
 	m.Syncs = r.uint64()
 	m.SyncMicros = r.uint64()
 	m.DiskFreeBytes = r.uint64()
+	if r.skipNil() {
+		m.Latency = nil
+	} else {
+		m.Latency = new(Histogram)
+		m.Latency.decode(r)
+	}
 	r.close(outer)
 }
 

@@ -83,6 +83,7 @@ func everyMessage() []Message {
 		new(GroupStatus),
 		new(Hello),
 		new(HelloReply),
+		new(Histogram),
 		new(HistoryLease),
 		new(HistoryReply),
 		new(HistoryRequest),

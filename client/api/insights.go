@@ -5,7 +5,8 @@ const (
 	KindInsights      Kind = 130 // InsightsRequest → InsightsReply
 	KindMetricHistory Kind = 131 // MetricHistoryRequest → MetricHistoryReply
 
-	KindObservations Kind = 91 // between nodes: what a node has recorded for both
+	KindObservations Kind = 91  // between nodes: what a node has recorded for both
+	KindClients      Kind = 119 // between nodes: a node's sessions and live queries
 )
 
 // The values of Insight.Kind.
@@ -91,4 +92,6 @@ type MetricSample struct {
 	Syncs         uint64 `json:"syncs"`
 	SyncMicros    uint64 `json:"syncMicros"`
 	DiskFreeBytes uint64 `json:"diskFreeBytes"` // at its end; 0: unknown
+
+	Latency *Histogram `json:"latency,omitempty" wire:"optional"`
 }

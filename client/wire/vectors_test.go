@@ -227,6 +227,7 @@ var messageTable = []struct {
 	{"metric history request", "", &api.MetricHistoryRequest{Coarse: true}},
 	{"metric history reply", "", &api.MetricHistoryReply{Nodes: []api.NodeMetrics{{Node: "n1", Samples: []api.MetricSample{{Time: 9, Millis: 10000}}}}}},
 	{"node metrics", "it is down", &api.NodeMetrics{Node: "n2", Error: "connection refused"}},
+	{"histogram", "", &api.Histogram{Counts: []uint64{2, 0, 1}}},
 	{"metric sample", "", &api.MetricSample{Time: 9, Millis: 10000, Requests: 70, RequestMicros: 21000, CPUMicros: 90000, Syncs: 12, SyncMicros: 6000, DiskFreeBytes: 1 << 34}},
 	{"create a link", "", &api.LinksRequest{Action: api.LinksCreate, Name: "dr", Spec: api.LinkSpec{All: true, Standby: true}}},
 	{"link spec", "", &api.LinkSpec{SourceName: "eu", TargetName: "us", Collections: []api.LinkCollection{{Name: "posts"}}, MaxAbsenceSeconds: 3600}},

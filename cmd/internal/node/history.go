@@ -78,6 +78,7 @@ func (h *metricHistory) record(before, now api.NodeLoad, took time.Duration) (wo
 		Requests: now.Requests - before.Requests, RequestMicros: now.RequestMicros - before.RequestMicros,
 		CPUMicros: now.CPUMicros - min(before.CPUMicros, now.CPUMicros),
 		Syncs:     now.Syncs - before.Syncs, SyncMicros: now.SyncMicros - before.SyncMicros,
+		Latency: now.Latency().Since(before.Latency()),
 	}
 	if free, err := h.n.cfg.FreeSpace(h.n.cfg.DataDir); err == nil {
 		s.DiskFreeBytes = free

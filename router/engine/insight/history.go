@@ -50,6 +50,7 @@ func (h *History) Add(s api.MetricSample) {
 		s.CPUMicros += before.CPUMicros
 		s.Syncs += before.Syncs
 		s.SyncMicros += before.SyncMicros
+		s.Latency = s.Latency.Plus(before.Latency)
 	}
 	h.Coarse = appendBounded(h.Coarse, s, coarseSamples)
 }

@@ -2,6 +2,7 @@ package insight
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"reflect"
@@ -133,4 +134,21 @@ func FuzzDecode(f *testing.F) {
 			t.Error(h, err)
 		}
 	})
+}
+
+func TestLatencyHistograms(t *testing.T) {
+	first := api.NodeLoad{Kinds: []api.RequestLoad{{Spread: []uint64{1, 2}}}}
+	second := api.NodeLoad{Kinds: []api.RequestLoad{{Spread: []uint64{4, 2}}, {Spread: []uint64{1, 0, 7}}}}
+	var h History
+	h.Add(api.MetricSample{Time: 1, Latency: first.Latency().Since(nil)})
+	h.Add(api.MetricSample{Time: 2})
+	h.Add(api.MetricSample{Time: 3, Latency: second.Latency().Since(first.Latency())})
+	stored, err := Decode[History](Encode(&h))
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := fmt.Sprint(stored.Fine[0].Latency, stored.Fine[2].Latency, stored.Coarse[0].Latency)
+	if want := "&{[1 2]} &{[4 0 7]} &{[5 2 7]}"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 }
