@@ -357,6 +357,16 @@ func (s *Server) Dismiss(ctx context.Context) error {
 	return nil
 }
 
+// Clients lists the open connections of clients that have said hello.
+func (s *Server) Clients() (all []*ConnInfo) {
+	for _, ss := range s.open() {
+		if ss.greeted.Load() && !ss.info.Peer {
+			all = append(all, &ss.info)
+		}
+	}
+	return all
+}
+
 // open lists the sessions.
 func (s *Server) open() []*session {
 	s.mu.Lock()

@@ -38,6 +38,8 @@ type Options struct {
 	EncryptScratch bool
 	// DiskReserve is the free space in bytes below which the node rejects writes, for the disk forecast.
 	DiskReserve uint64
+	// Connections lists the open connections of the node's clients. Nil: there are none.
+	Connections func() []Connection
 }
 
 // Engine is the query and transaction engine of a node. Its components check no permissions: requests of
@@ -57,6 +59,7 @@ type Engine struct {
 	// Observer records requests and metrics for insights.
 	Observer    insight.Observer
 	diskReserve uint64
+	connections func() []Connection
 
 	registry
 	progress     *router.LeaderCall[*progressRequest, api.IndexesReply]
@@ -94,6 +97,8 @@ func New(o Options) *Engine {
 	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Writes, tasks.Options{TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex})
 	e.Admin = admin.NewService(r, e.Auth, e.Tasks, o.Admin)
 	e.progress = router.NewLeaderCall(r, api.KindGroupIndexes, serveProgress)
+	e.connections = o.Connections
+	r.Handle(api.KindClients, e.serveClients)
 	e.registry = newRegistry()
 	for _, f := range withCore(o.Features) {
 		if err := e.Register(f); err != nil {

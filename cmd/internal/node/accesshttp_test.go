@@ -96,6 +96,7 @@ var httpDecisions = map[string]httpDecision{
 	},
 
 	"listInsights":     {"GET /v1/insights", "operate|monitor", false},
+	"listClients":      {"GET /v1/clients", "operate|monitor", false},
 	"getMetricHistory": {"GET /v1/metric-history", anyUser, false},
 
 	"erasePerson": {`PUT /v1/erasures/job {"selectors":[{"path":"n","values":[0]}],"dryRun":true}`, "read,write,manage", true},

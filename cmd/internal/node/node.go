@@ -76,6 +76,7 @@ type Node struct {
 	tracer     trace.Tracer
 	logins     *auth.Logins
 	mongo      *mongo.Server // nil: this node has no port for MongoDB's clients
+	portsOpen  atomic.Bool   // mongo is set; other nodes can send requests before that
 
 	plugins *plugins.Service
 
@@ -326,6 +327,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 
 		EncryptScratch: keys != nil,
 		DiskReserve:    n.cfg.DiskReserveBytes,
+		Connections:    n.connections,
 	})
 	n.history = openMetricHistory(n)
 	n.queries = openQueryHistory(n)
@@ -392,6 +394,7 @@ func (n *Node) serve() {
 	})
 	n.bg.Go(func() { _ = n.clients.Serve(n.inside) }) // it ends when the clients' server does
 	n.serveMongo()
+	n.portsOpen.Store(true)
 	gate := n.gate()
 	n.httpAPI = httpapi.New(httpapi.Options{
 		Engine: n.engine, Gate: gate, Native: n.clients, Origins: n.cfg.HTTPOrigins, KnownHost: n.knownHost, Version: Version,

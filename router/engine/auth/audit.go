@@ -367,7 +367,7 @@ func (r *Authorizer) SetAudit(ctx context.Context, req *api.SetAuditRequest) (*a
 // too, and is recorded instead. Only the dashboard relies on the internal client's record.
 func (r *Authorizer) RecordDenial(caller *Principal, kind api.Kind, req api.Message, rejection *api.Error, detail string) {
 	rec := audit.Record{Kind: audit.Refusal, By: r.Actor(caller), Action: kind.String(), Code: rejection.Code, Detail: detail}
-	if caller != nil && caller.isNode() && (rec.By.Protocol() != "http" || kind == api.KindHold) || r.RecordedAsWrite(rejection.Message) {
+	if caller != nil && caller.IsNode() && (rec.By.Protocol() != "http" || kind == api.KindHold) || r.RecordedAsWrite(rejection.Message) {
 		return
 	}
 	if q, ok := req.(*api.AggregateRequest); ok {

@@ -133,13 +133,13 @@ func (c *Principal) userLocked(v *placement.View) (u *placement.User, itself boo
 func (c *Principal) keepsRecords(req api.Message) bool {
 	switch req.(type) {
 	case *api.GetRequest, *api.CommitRequest:
-		return c.isNode()
+		return c.IsNode()
 	}
 	return false
 }
 
-// isNode reports whether the caller is a node's internal client.
-func (c *Principal) isNode() bool {
+// IsNode reports whether the caller is a node's internal client.
+func (c *Principal) IsNode() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.node

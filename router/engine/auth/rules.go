@@ -202,7 +202,7 @@ func ReadRules(ctx context.Context, caller *Principal, v *placement.View, name s
 	s := caller.scope(v)
 	rules := access.Bind(v, name, c, s.Subject())
 	switch {
-	case s.all, name == api.SessionRecords && caller.isNode():
+	case s.all, name == api.SessionRecords && caller.IsNode():
 	case s.user == nil:
 		return nil, errNotLoggedIn
 	case len(s.Readable(name)) == 0: // revoked since Authorize, perhaps with its prefixes

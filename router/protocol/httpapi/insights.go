@@ -11,6 +11,7 @@ func insightRoutes() []*route {
 	return []*route{
 		endpoint("GET /v1/insights", "listInsights", "List problems in the workload and the data, with their evidence", listInsights),
 		endpoint("GET /v1/metric-history", "getMetricHistory", "The metrics that each node has recorded", getMetricHistory),
+		endpoint("GET /v1/clients", "listClients", "List the sessions and the live queries of each node", listClients),
 	}
 }
 

@@ -7,8 +7,10 @@ import (
 	"io"
 	"net"
 	"os"
+	"sync/atomic"
 	"time"
 
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
 )
 
@@ -31,6 +33,8 @@ type conn struct {
 	awaitsToken bool          // the first step of MONGODB-OIDC is done
 	who         auth.Identity // who has logged in; empty: nobody
 	app         string        // the name that the client's program has; empty: it told none
+
+	listed atomic.Pointer[engine.Connection] // who and app, for other goroutines
 
 	follows bool // the client of the command that runs reads several answers
 	packer  byte // the compressor of the command that runs
@@ -124,6 +128,7 @@ func (c *conn) run() {
 		w.begin()
 		err = c.s.o.Engine.Guard("a connection", func() error { return c.serve(f) })
 		c.s.frames.Release(f.held)
+		c.publish()
 		if err != nil {
 			c.end()
 			_ = c.nc.Close()
