@@ -94,6 +94,10 @@ var operations = map[string]operation{
 	"transaction": with(transaction),
 	"abort":       with(abort),
 
+	"tokenLogins": with(tokenLogins),
+	"revokeKey":   with(revokeKey),
+	"policies":    with(policies),
+
 	"access":   with(access),
 	"why":      with(why),
 	"audit":    with(auditLog),
@@ -108,7 +112,7 @@ var operations = map[string]operation{
 // writes are the operations that change something. They run to their end if the browser leaves.
 var writes = strings.Fields(`write import create drop createIndex changeIndex setSchema removeSchema addReference
 	dropReference revert createBranch dropBranch runMigrations resumeJob cancelJob installPlugin cancel abort
-	user role settings leaders members copies`)
+	user role revokeKey settings leaders members copies`)
 
 // answer is what every operation answers with.
 type answer struct {

@@ -62,6 +62,8 @@ type loadView struct {
 	CPUMicros     uint64 `json:"cpuMicros"`
 	Syncs         uint64 `json:"syncs"`
 	SyncMicros    uint64 `json:"syncMicros"`
+
+	Latency *api.Histogram `json:"latency,omitempty"`
 }
 
 // problemView is a health.Problem, in sentences.
@@ -143,7 +145,8 @@ func newClusterView(s *api.ClusterStatus) *clusterView {
 		if st := n.Status; st != nil {
 			view.Version = st.Version
 			view.DiskUsed, view.DiskFree, view.Memory, view.Uptime = st.DiskUsedBytes, st.DiskFreeBytes, st.MemoryBytes, st.UptimeSeconds
-			view.Load = loadView{st.Load.Requests, st.Load.RequestMicros, st.Load.CPUMicros, st.Load.Syncs, st.Load.SyncMicros}
+			l := &st.Load
+			view.Load = loadView{l.Requests, l.RequestMicros, l.CPUMicros, l.Syncs, l.SyncMicros, l.Latency()}
 		}
 		v.Nodes = append(v.Nodes, view)
 	}

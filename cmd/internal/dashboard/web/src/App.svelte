@@ -10,6 +10,7 @@
     { name: '', title: 'Overview' },
     { name: 'data', title: 'Data' },
     { name: 'queries', title: 'Queries', was: 'work' },
+    { name: 'clients', title: 'Clients' },
     { name: 'insights', title: 'Insights' },
     { name: 'migrations', title: 'Migrations' },
     { name: 'jobs', title: 'Jobs' },
@@ -62,7 +63,7 @@
     </nav>
     <footer>
       {#if session.user}<span class="row">{session.user} <button class="plain" onclick={logout}>Log out</button></span>{/if}
-      {#if session.node}<span class="wide">node {session.node}, {session.version || 'unknown version'}</span>{/if}
+      {#if session.node}<span class="wide">node {session.node}<br />{session.version || 'unknown version'}</span>{/if}
       <select aria-label="Theme" bind:value={theme} onchange={choose}>
         <option value="">Auto</option>
         <option value="light">Light</option>
@@ -82,6 +83,8 @@
       {#await import('./pages/Data.svelte') then page}<page.default />{/await}
     {:else if now.name === 'queries'}
       {#await import('./pages/Work.svelte') then page}<page.default />{/await}
+    {:else if now.name === 'clients'}
+      {#await import('./pages/Clients.svelte') then page}<page.default />{/await}
     {:else if now.name === 'insights'}
       {#await import('./pages/Insights.svelte') then page}<page.default />{/await}
     {:else if now.name === 'migrations'}

@@ -17,7 +17,7 @@ export class Browser {
     const args = ['--headless', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync']
     if (process.getuid() === 0) args.push('--no-sandbox')
     this.context = await chromium.launchPersistentContext(this.profile, {
-      executablePath: process.env.CHROMIUM ?? process.env.PATH.split(':').map((dir) => join(dir, 'chromium')).find(existsSync), args, viewport: { width: 1360, height: 860 }, bypassCSP: false,
+      executablePath: process.env.CHROMIUM ?? process.env.PATH.split(':').map((dir) => join(dir, 'chromium')).find(existsSync), args, viewport: { width: 1280, height: 860 }, bypassCSP: false,
     })
     this.context.setDefaultTimeout(30000)
     await this.context.route('**', (route) => {
@@ -42,7 +42,7 @@ export class Browser {
   // look checks a page for people with other senses, and with other screens, in light and dark.
   async look(page, name) {
     for (const colorScheme of ['light', 'dark']) {
-      for (const [width, height] of [[1360, 860], [390, 844]]) {
+      for (const [width, height] of [[1280, 860], [390, 844]]) {
         await page.setViewportSize({ width, height })
         await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' })
         await page.waitForTimeout(150) // it is drawn anew
@@ -59,7 +59,7 @@ export class Browser {
         assert.deepEqual(serious.map((v) => `${v.id}: ${v.nodes.map((n) => n.target.join(' ') + ' ' + n.any.map((a) => a.message).join()).slice(0, 3).join('; ')}`), [], `${name}, ${colorScheme}, ${width} pixels`)
       }
     }
-    await page.setViewportSize({ width: 1360, height: 860 })
+    await page.setViewportSize({ width: 1280, height: 860 })
   }
 
   async end() {

@@ -221,7 +221,7 @@ test('a document is edited; a conflict shows both sides; an old version is resto
   await cluster.idb('put', 'users', 'ada', '{"name":"Ada","large":9007199254740993,"html":"<img src=x onerror=alert(1)>"}')
   const page = await browser.open(cluster.url() + '#/data/users')
   page.on('dialog', () => browser.faults.push('a document has become markup'))
-  await page.getByRole('button', { name: 'ada' }).click()
+  await page.getByRole('button', { name: 'ada', exact: true }).click()
   const editor = page.getByRole('textbox', { name: 'The document' })
   const type = async (text) => {
     await editor.click()
@@ -459,7 +459,7 @@ test('the other pages, and the documentation', async () => {
   await page.goto(cluster.url() + '#/security')
   await page.getByText('Authentication is disabled').waitFor()
   await browser.look(page, 'security')
-  assert.deepEqual(await page.getByRole('navigation').getByRole('link').allInnerTexts(), ['Overview', 'Data', 'Queries', 'Insights', 'Migrations', 'Jobs', 'Links', 'Plugins', 'Backups', 'Security', 'Settings', 'Docs'])
+  assert.deepEqual(await page.getByRole('navigation').getByRole('link').allInnerTexts(), ['Overview', 'Data', 'Queries', 'Clients', 'Insights', 'Migrations', 'Jobs', 'Links', 'Plugins', 'Backups', 'Security', 'Settings', 'Docs'])
   await page.getByRole('link', { name: 'Backups' }).click()
   await page.getByText('No backups are scheduled').waitFor()
   await browser.look(page, 'backups-none')
@@ -532,7 +532,7 @@ test('a hundred nodes, and ten thousand collections, stay usable', async () => {
   await page.goto(cluster.url() + '#/data')
   await page.getByText('9,800 more').waitFor()
   await page.getByRole('searchbox', { name: 'Filter collections' }).fill('9999')
-  await page.getByRole('link', { name: 'shop.9999' }).waitFor()
+  await page.getByRole('list', { name: 'Database shop' }).getByRole('link', { name: '9999' }).waitFor()
   await browser.look(page, 'thousands')
   await page.close()
 })
@@ -707,6 +707,19 @@ test('what people type becomes JSON', () => {
   // The shell's parser is tested against the same cases.
   const cases = JSON.parse(readFileSync(repository + 'cmd/internal/cli/testdata/relaxed.json', 'utf8'))
   for (const { typed, value } of cases) assert.deepEqual(JSON.parse(strict(typed)), value, typed)
+})
+
+test('random text keeps its meaning in a string and in a regular expression', () => {
+  const parts = ['/', '\\', '"', "'", '[', ']', '{', '}', ',', ':', 'a', '1', '\n', 'new ', 'ISODate(', 'UUID(', ')']
+  let seed = 1
+  const random = (n) => (seed = (seed * 48271) % 2147483647) % n
+  for (let i = 0; i < 5000; i++) {
+    const text = Array.from({ length: random(9) }, () => parts[random(parts.length)]).join('')
+    const values = [text, strict(text)]
+    assert.deepEqual(JSON.parse(strict(`{a: ${JSON.stringify(values)}}`)).a, values)
+    const pattern = 'x' + text.replaceAll('\n', '').replace(/[/[\\]/g, '\\$&')
+    assert.equal(JSON.parse(strict(`[/${pattern}/]`))[0].$regularExpression.pattern, pattern)
+  }
 })
 
 test('documents of the largest size can be shown and written', () => {

@@ -1,5 +1,5 @@
 import { ask } from './api.svelte.js'
-import { history, rates } from './history'
+import { history, percentiles, rates } from './history'
 
 const every = 2000 // milliseconds, on average
 const kept = 3600 // seconds
@@ -55,7 +55,7 @@ function note(s) {
       const old = before.loads[n.id]
       const d = (name) => n.load[name] - old[name]
       if (!old || !n.uptime || d('requests') < 0 || d('syncs') < 0) continue // it was started again
-      nodes[n.id] = { ...rates(d, passed), answer: n.answer / 1000 }
+      nodes[n.id] = { ...rates(d, passed), ...percentiles(n.load.latency, old.latency), answer: n.answer / 1000 }
     }
     loads.rows = [...loads.rows.filter((r) => r.at > Date.now() / 1000 - kept), { at: Date.now() / 1000, nodes }]
   }

@@ -1,6 +1,6 @@
 // Collections, documents and indexes, through the HTTP API.
 import { Failure, v1 } from './api.svelte.js'
-import { Num, parse } from './json.js'
+import { Num, parse, strict } from './json.js'
 
 type Row = Record<string, any>
 
@@ -41,8 +41,11 @@ export function createIndex(collection: string, names: string[], options: object
   return call('POST', at(collection, '/indexes'), { fields, ...options })
 }
 
-export function changeIndex(collection: string, name: string, change: 'drop' | 'hide' | 'show'): Promise<Row> {
+type IndexChange = 'drop' | 'hide' | 'show' | 'global' | 'local'
+
+export function changeIndex(collection: string, name: string, change: IndexChange): Promise<Row> {
   const path = at(collection, `/indexes/${encodeURIComponent(name)}`)
+  if (change === 'global' || change === 'local') return call('PATCH', path, { global: change === 'global' })
   return change === 'drop' ? call('DELETE', path) : call('PATCH', path, { hidden: change === 'hide' })
 }
 
@@ -68,6 +71,7 @@ export interface IndexReport {
 export interface IndexAdvice {
   indexing: Indexing
   proposals?: IndexReport[]
+  changes?: IndexReport[]
   removals?: IndexReport[]
   decisions?: IndexReport[]
   missing?: string[]
@@ -82,26 +86,37 @@ export interface Query {
   collection: string
   text: string // a filter, or a pipeline
   sort: string[]
+  fields: string[] // the projection; "-name" excludes a field
   limit: number
   at: number // Unix milliseconds; 0: now
   cursor?: string
 }
 
-/** Returns the members of a request for a query that is not a pipeline. */
-export function filterAndSort(q: Query): string {
-  const sort = q.sort.map((name) => `${quote(name.replace(/^-/, ''))}:${name.startsWith('-') ? -1 : 1}`)
-  return `"filter":${q.text || '{}'}${sort.length ? `,"sort":{${sort.join(',')}}` : ''}`
+/** Converts typed text to the text of exactly one JSON value. The error begins with the subject. */
+export function toJSON(typed: string, subject: string): string {
+  const text = strict(typed)
+  try {
+    JSON.parse(text)
+  } catch (e) {
+    throw new Failure({ name: 'bad_query', message: `${subject} is not valid JSON: ${(e as Error).message}` })
+  }
+  return text
 }
+
+/** Returns a sort or a projection as a further member. Names with the prefix "-" get the value minus, others 1. */
+function fieldsMember(member: string, names: string[], minus: number): string {
+  const fields = names.map((name) => `${quote(name.replace(/^-/, ''))}:${name.startsWith('-') ? minus : 1}`)
+  return fields.length ? `,"${member}":{${fields.join(',')}}` : ''
+}
+
+/** Returns the members of a request for a query that is not a pipeline. */
+export const findMembers = (q: Query): string =>
+  `"filter":${q.text || '{}'}${fieldsMember('sort', q.sort, -1)}${fieldsMember('projection', q.fields, 0)}`
 
 /** Runs a query. Its text goes into the request as it is, because parsing would reorder numeric keys. */
 export async function query(q: Query, signal: AbortSignal): Promise<Row> {
-  const text = q.text || '{}'
-  let parsed: unknown
-  try {
-    parsed = JSON.parse(text)
-  } catch (e) {
-    throw new Failure({ name: 'bad_query', message: `The query is not valid JSON: ${(e as Error).message}` })
-  }
+  const text = toJSON(q.text || '{}', 'The query')
+  const parsed: unknown = JSON.parse(text)
   const start = performance.now()
   const options = { explain: 'run', at: q.at ? new Date(q.at).toISOString() : undefined }
   const post = async (route: string, members: string, more: object): Promise<Row> => {
@@ -109,7 +124,7 @@ export async function query(q: Query, signal: AbortSignal): Promise<Row> {
     return { ...page, micros: Math.round((performance.now() - start) * 1000) }
   }
   if (!Array.isArray(parsed)) {
-    const page = await post('/find', filterAndSort(q), { limit: q.limit, cursor: q.cursor, withIds: true })
+    const page = await post('/find', findMembers(q), { limit: q.limit, cursor: q.cursor, withIds: true })
     return { ...page, more: !!page.cursor, cost: page.explain.cost, uses: page.explain.plans }
   }
   const writer = ['$out', '$merge'].find((stage) => parsed.at(-1)?.[stage] !== undefined)
@@ -118,15 +133,43 @@ export async function query(q: Query, signal: AbortSignal): Promise<Row> {
   return { ...page, documents: page.documents.slice(0, q.limit), more: page.documents.length > q.limit, stages: page.explain.stages }
 }
 
+const largestPage = 10_000
+const maxExportCharacters = 128 << 20
+
+/** Yields all results of a query, from one snapshot. The function query must have accepted it, so it only reads. */
+export async function* allPages(q: Query, signal: AbortSignal): AsyncGenerator<Row[]> {
+  const isPipeline = q.text.startsWith('[')
+  const path = at(q.collection, isPipeline ? '/aggregate' : '/find')
+  const members = isPipeline ? `"pipeline":${q.text}` : `${findMembers(q)},"limit":${largestPage}`
+  const time = q.at ? `,"at":${quote(new Date(q.at))}` : ''
+  let cursor = ''
+  let characters = 0
+  do {
+    const text = await v1('POST', path, `{${members}${time}${cursor}}`, {}, signal)
+    characters += text.length
+    if (characters > maxExportCharacters) throw new Error('the results exceed 128 MiB (use idb export)')
+    const page = parse(text)
+    yield page.documents
+    cursor = page.cursor ? `,"cursor":${quote(page.cursor)}` : ''
+  } while (cursor)
+}
+
 // JavaScript puts numeric keys first. So an editor's document is parsed with a prefix on every key.
 const stringOrKey = /"[^"\\]*(?:\\.[^"\\]*)*"(\s*:)?/g
 const parseInOrder = (text: string): Row => parse(text.replace(stringOrKey, (all, colon) => (colon ? `"~${all.slice(1)}` : all)))
 const exact = (_: string, v: unknown): unknown => (v instanceof Num ? (JSON as Row).rawJSON(v.source) : v)
 
+/** Returns a value from parseInOrder as text. */
+const textOf = (value: unknown, indent = 0): string =>
+  quote(value, exact, indent).replace(stringOrKey, (all, colon) => (colon ? `"${all.slice(2)}` : all))
+
+export const stagesOf = (pipeline: string): string[] =>
+  parseInOrder(toJSON(pipeline, 'The query')).map((stage: unknown) => textOf(stage))
+
 /** Returns the fields of a document from parseInOrder as text, without those that the database adds. */
 function fieldsText(document: Row): string {
   const fields = Object.entries(document).filter(([name]) => !['~_id', '~_version', '~_createdAt', '~_updatedAt'].includes(name))
-  return quote(Object.fromEntries(fields), exact, 2).replace(stringOrKey, (all, colon) => (colon ? `"${all.slice(2)}` : all))
+  return textOf(Object.fromEntries(fields), 2)
 }
 
 interface Version {
@@ -168,3 +211,44 @@ export async function write(collection: string, id: string, w: Write): Promise<{
   if (!id) return parse(await v1('POST', at(collection, '/documents'), w.text))
   return parse(await v1('PUT', path, w.text, w.ifVersion ? condition : { 'If-None-Match': '*' }))
 }
+
+export interface VersionedText {
+  version: number
+  text: string
+}
+
+/** Reads a top-level field. The text of a missing one is empty. */
+export async function readField(collection: string, id: string, field: string): Promise<VersionedText> {
+  const { version, text } = await readDocument(collection, id)
+  const value = parseInOrder(text)[`~${field}`]
+  return { version, text: value === undefined ? '' : textOf(value) }
+}
+
+export const update = (collection: string, id: string, operators: string, ifVersion: number): Promise<string> =>
+  v1('PATCH', at(collection, `/documents/${idPath(id)}`), operators, { 'If-Match': `"${ifVersion}"` })
+
+/** Reads the access policy. The version is 0 if there is none. */
+export async function policy(collection: string): Promise<VersionedText> {
+  try {
+    const stored = parseInOrder(await v1('GET', at(collection, '/policy')))
+    return { version: stored['~version'], text: textOf(stored['~policy'], 2) }
+  } catch (e) {
+    if ((e as Error).name === 'not_found') return { version: 0, text: '' }
+    throw e
+  }
+}
+
+export const setPolicy = (collection: string, typed: string, ifVersion: number): Promise<string> =>
+  v1('PUT', at(collection, `/policy?ifVersion=${ifVersion}`), toJSON(typed, 'The policy'))
+
+export const removePolicy = (collection: string): Promise<Row> => call('DELETE', at(collection, '/policy'))
+
+export interface AccessDecision {
+  allowed: boolean
+  reason?: string
+  rules?: string[]
+  document?: Row
+}
+
+export const checkAccess = async (collection: string, request: string): Promise<AccessDecision> =>
+  parse(await v1('POST', at(collection, '/access'), request))

@@ -1,4 +1,5 @@
 // JSON without loss: a number that JavaScript cannot write as it was read stays a Num.
+import { expandLiterals } from './literals.js'
 
 export class Num {
   constructor(source) {
@@ -80,7 +81,7 @@ function escape(all, after) {
   return /["\\/bfnrtu]/.test(after) ? all : '\\' + all
 }
 
-// strict makes JSON of what people type: names without quotes, single quotes, a comma too many.
+// strict makes JSON of what people type: names without quotes, single quotes, a comma too many, mongosh's literals.
 export function strict(text) {
   try {
     JSON.parse(text)
@@ -88,7 +89,7 @@ export function strict(text) {
   } catch {
     // It is made JSON.
   }
-  return text
+  return expandLiterals(text)
     .replace(/"[^"\\]*(?:\\.[^"\\]*)*"|'([^'\\]*(?:\\.[^'\\]*)*)'|([A-Za-z_$][\w$.]*)(\s*:)|,(\s*[}\]])/g, (all, single, name, colon, end) => {
       if (single !== undefined) return `"${single.replace(/\\(.)|["\n\r\t]/gs, escape)}"`
       if (name !== undefined) return JSON.stringify(name) + colon

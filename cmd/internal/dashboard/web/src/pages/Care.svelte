@@ -1,13 +1,15 @@
 <script>
   import { onMount } from 'svelte'
-  import { ask } from '../lib/api.svelte.js'
+  import { ask, session } from '../lib/api.svelte.js'
   import { cluster, refresh } from '../lib/cluster.svelte.js'
   import { command } from '../lib/command.js'
   import { ago, duration, moment, seconds } from '../lib/format.js'
   import Act from '../parts/Act.svelte'
   import Audit from '../parts/Audit.svelte'
   import Command from '../parts/Command.svelte'
+  import Policies from '../parts/Policies.svelte'
   import Scroll from '../parts/Scroll.svelte'
+  import TokenLogins from '../parts/TokenLogins.svelte'
   import Why from '../parts/Why.svelte'
 
   let { section } = $props() // backups, security or settings
@@ -64,7 +66,7 @@
 
 {#if section === 'security'}
   <h1>Security</h1>
-  <p class="lead">Users, roles and the audit log.</p>
+  <p class="lead">Users, API keys, identity providers, roles, policies and the audit log.</p>
 
   <section class="part">
     <div class="head">
@@ -104,6 +106,8 @@
           </tbody>
         </table>
       </Scroll>
+    {:else if access && session.user}
+      <p class="muted">No users are visible to you.</p>
     {:else if access}
       <p>Authentication is disabled because there are no users: anyone who can reach the cluster has full access. The first user must have the admin role, and creating it enables authentication.</p>
     {:else}
@@ -112,6 +116,7 @@
   </section>
 
   {#if access}
+    <TokenLogins />
     <section class="part">
       <div class="head">
         <h2>Roles</h2>
@@ -141,6 +146,7 @@
         </table>
       </Scroll>
     </section>
+    <Policies />
     {#if access.users.length}
       <section class="part">
         <div class="head"><h2>Check a permission</h2></div>

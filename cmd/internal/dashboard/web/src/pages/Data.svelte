@@ -4,8 +4,9 @@
   import { command } from '../lib/command.js'
   import { bytes, count, duration, plural, seconds } from '../lib/format.js'
   import { load as loadFile } from '../lib/load.js'
-  import { go, link, route } from '../lib/route.svelte.js'
+  import { go, route } from '../lib/route.svelte.js'
   import Act from '../parts/Act.svelte'
+  import CollectionList from '../parts/CollectionList.svelte'
   import Dropped from '../parts/Dropped.svelte'
   import Rename from '../parts/Rename.svelte'
   import Ask from './Ask.svelte'
@@ -13,10 +14,11 @@
   import Documents from './Documents.svelte'
   import Fields from './Fields.svelte'
   import Indexes from './Indexes.svelte'
+  import Policy from './Policy.svelte'
   import Schema from './Schema.svelte'
 
   const shown = 200 // collections in the list at once
-  const tabs = [['documents', 'Documents'], ['ask', 'Ask'], ['fields', 'Fields'], ['indexes', 'Indexes'], ['schema', 'Schema'], ['changes', 'Changes']]
+  const tabs = [['documents', 'Documents'], ['ask', 'Ask'], ['fields', 'Fields'], ['indexes', 'Indexes'], ['schema', 'Schema'], ['policy', 'Policy'], ['changes', 'Changes']]
 
   let all = $state(null)
   let sizes = $state({})
@@ -116,15 +118,7 @@
     </div>
     {#if error}<p class="failure" role="alert">{error}</p>{:else if !all}<p class="empty">Loading…</p>{/if}
     {#if all?.length > 8}<input type="search" placeholder="Filter {count(all.length)} collections" aria-label="Filter collections" bind:value={filter} />{/if}
-    <ul>
-      {#each listed as c (c.name)}
-        <li>
-          <a href={link(['data', c.name])} aria-current={c.name === open ? 'true' : undefined}>
-            <span class="clip">{c.name}</span>{#if sizes[c.name]}<span class="muted small">{count(sizes[c.name].documents)}</span>{/if}
-          </a>
-        </li>
-      {/each}
-    </ul>
+    <CollectionList names={listed.map((c) => c.name)} {open} {sizes} />
     {#if matching.length > shown}<p class="muted small">{count(matching.length - shown)} more. Filter by name to see them.</p>{/if}
     {#if all && !all.length}<p class="empty">No collections yet. Create one, or write a document: <code>idb put users ada '&#123;"name":"Ada"&#125;'</code></p>{/if}
   </div>
@@ -138,9 +132,6 @@
           {#if sizes[open]}{plural(sizes[open].documents, 'document')}, {bytes(sizes[open].bytes)}{/if}
         </span>
         <span class="push row">
-          <span class="tabs" role="group" aria-label="Show">
-            {#each tabs as [t, title] (t)}<button aria-pressed={tab === t} onclick={() => go(['data', open, ...(t === 'documents' ? [] : [t])])}>{title}</button>{/each}
-          </span>
           <button onclick={() => go(['data', open], { ...route.query, doc: ':new' })}>New document</button>
           <Act label="Import" title="Import into {open}" text="Existing documents are not overwritten. If you cancel, the documents imported so far are kept." ready={!!files?.length} command={command('import', open, files?.[0]?.name ?? 'FILE')} run={importFile}>
             <div class="form">
@@ -153,8 +144,13 @@
           <Act small danger label="Drop" title="Drop {open}" text="This deletes all its documents. It can be undropped until its history retention has passed." command={command('collection', 'drop', open)} run={drop} />
         </span>
       </div>
+      <span class="tabs sections" role="group" aria-label="Show">
+        {#each tabs as [t, title] (t)}<button aria-pressed={tab === t} onclick={() => go(['data', open, ...(t === 'documents' ? [] : [t])])}>{title}</button>{/each}
+      </span>
       {#key `${open} ${imports}`}
-        {#if tab === 'fields'}<Fields collection={open} separator={info?.separator} />{:else if tab === 'ask'}<Ask collection={open} />{:else if tab === 'indexes'}<Indexes collection={open} />{:else if tab === 'schema'}<Schema collection={open} />{:else if tab === 'changes'}<Changes collection={open} changed={recount} />{:else}<Documents collection={open} changed={recount} />{/if}
+        {#if tab === 'fields'}<Fields collection={open} separator={info?.separator} />{:else if tab === 'ask'}<Ask collection={open} />{:else if tab === 'indexes'}<Indexes collection={open} />{:else if tab === 'schema'}<Schema collection={open} />
+        {:else if tab === 'policy'}<Policy collection={open} />
+        {:else if tab === 'changes'}<Changes collection={open} changed={recount} />{:else}<Documents collection={open} changed={recount} />{/if}
       {/key}
     {:else if all}
       {#if all.length}<p class="empty wide">Choose a collection.</p>{/if}
@@ -164,13 +160,9 @@
 </div>
 
 <style>
-  .data { display: grid; grid-template-columns: 210px minmax(0, 1fr); gap: 30px; }
+  .data { display: grid; grid-template-columns: 190px minmax(0, 1fr); gap: 24px; }
   .list input { width: 100%; margin-bottom: 6px; }
-  ul { list-style: none; padding: 0; }
-  li a { display: flex; gap: 8px; justify-content: space-between; align-items: baseline; padding: 4px 8px; margin: 0 -8px; border-radius: 6px; color: inherit; text-decoration: none; }
-  li a:hover { background: var(--raised); }
-  li a[aria-current] { background: var(--accent-soft); color: var(--accent); font-weight: 600; }
-  li a[aria-current] .small { font-weight: 400; color: inherit; }
+  .sections { margin-bottom: 12px; }
   .title { font-size: 19px; letter-spacing: -0.01em; overflow-wrap: anywhere; }
   .back { display: none; }
   @media (max-width: 760px) {
@@ -178,7 +170,6 @@
     .chosen .list { display: none; }
     .wide { display: none; }
     .back { display: block; width: 100%; }
-    li a { padding: 9px 8px; }
     .tabs button { padding: 3px 6px; font-size: 13px; }
   }
 </style>

@@ -10,6 +10,7 @@
   import { locationPath, nameOf, pointOf } from '../lib/places.js'
   import { go, route } from '../lib/route.svelte.js'
   import Act from '../parts/Act.svelte'
+  import Cell from '../parts/Cell.svelte'
   import Command from '../parts/Command.svelte'
   import Editor from '../parts/Editor.svelte'
   import Export from '../parts/Export.svelte'
@@ -17,6 +18,7 @@
   import Live from '../parts/Live.svelte'
   import Plan from '../parts/Plan.svelte'
   import Scroll from '../parts/Scroll.svelte'
+  import Stages from '../parts/Stages.svelte'
   import Document from './Document.svelte'
 
   let { collection, changed } = $props()
@@ -26,9 +28,11 @@
 
   let text = $state(route.query.q ?? '')
   let sort = $state(route.query.sort ?? '')
+  let projection = $state(route.query.fields ?? '')
   let limit = $state(+(route.query.limit ?? 50))
   let at = $state('')
   let explain = $state(false)
+  let previewed = $state.raw(null) // the query whose stages are shown
   let answer = $state.raw(null)
   let asked = $state.raw({})
   let busy = $state(false)
@@ -44,18 +48,27 @@
   const points = $derived((answer?.documents ?? []).map((d) => ({ at: pointOf(d), name: cell(nameOf(d)), document: d })).filter((p) => p.at))
   const located = $derived(asked.filter && points.length ? locationPath(points[0].document) : '') // the field that an area on the map filters
   const area = $derived(asked.filter?.[located]?.$geoWithin?.$centerSphere)
+  const omitted = $derived(kept.filter((name) => !asked.request?.fields.includes(name)))
   const columns = $derived.by(() => {
     const seen = new Set()
-    for (const d of answer?.documents ?? []) for (const k of Object.keys(d)) if (!kept.includes(k)) seen.add(k)
+    for (const d of answer?.documents ?? []) for (const k of Object.keys(d)) if (!omitted.includes(k)) seen.add(k)
     return [...seen].slice(0, 40)
   })
   const words = (s) => s.split(',').map((w) => w.trim()).filter(Boolean)
   const most = $derived(Math.min(limit || 50, 1000)) // no number: as at first
   const then = $derived(at ? ['--at', new Date(at).toISOString()] : [])
+  const typed = $derived({
+    collection, text: strict(text), sort: words(sort), fields: words(projection), limit: most,
+    at: at ? +new Date(at) : 0,
+  })
+  const isTyped = (request) => JSON.stringify({ ...request, cursor: undefined }) === JSON.stringify(typed)
+  const explained = $derived(explain && !previewed && isTyped(asked.request))
+  const listFlag = (flag, names) => (names.length ? [flag, names.join(',')] : [])
+  const shaping = $derived([...listFlag('--sort', typed.sort), ...listFlag('--fields', typed.fields)])
   const same = $derived(
     pipeline
       ? command('aggregate', collection, strict(text), ...then)
-      : command('find', collection, strict(text) || '{}', ...(sort ? ['--sort', words(sort).join(',')] : []), '--limit', String(most), ...then),
+      : command('find', collection, strict(text) || '{}', ...shaping, '--limit', String(most), ...then),
   )
   const advice = $derived.by(() => {
     if (!answer?.cost || !needsIndex(answer.cost.Docs, answer.documents.length) || !asked.filter) return null
@@ -69,11 +82,12 @@
     const next = typeof cursor === 'string' ? cursor : ''
     running?.abort()
     running = new AbortController()
+    previewed = null
     busy = true
     error = ''
     try {
       const q = next ? asked.request.text : strict(text)
-      const request = next ? { ...asked.request, cursor: next } : { collection, text: q, sort: words(sort), limit: most, at: at ? +new Date(at) : 0 }
+      const request = next ? { ...asked.request, cursor: next } : typed
       let filter = null
       try {
         filter = q ? parse(q) : {}
@@ -83,7 +97,7 @@
       const got = await data.query(request, running.signal)
       asked = { request, filter: Array.isArray(filter) ? null : filter, sort: request.sort }
       answer = next ? { ...got, documents: [...answer.documents, ...got.documents], ids: [...(answer.ids ?? []), ...(got.ids ?? [])] } : got
-      if (!next) place({ q: text, sort, limit: most === 50 ? '' : most })
+      if (!next) place({ q: text, sort, fields: projection, limit: most === 50 ? '' : most })
     } catch (e) {
       if (e.name === 'AbortError') return
       error = e.message
@@ -104,6 +118,20 @@
   const isNumber = (v) => typeof v === 'number' || v instanceof Num
   const cell = (v) => (v === undefined ? '' : typeof v === 'string' ? v : compact(v))
 
+  // An update would take a name with a dot or a leading $ for a path or an operator.
+  const editable = (field) => !aggregated && !asked.request.at && field !== '_id' && !kept.includes(field) &&
+    /^[^$.][^.]*$/.test(field)
+
+  function edited(id, field, value) {
+    const documents = answer.documents.map((d) => (idOf(d) === id ? { ...d, [field]: value } : d))
+    answer = { ...answer, documents }
+  }
+
+  function toggleExplain() {
+    explain = !explained
+    if (explain) run()
+  }
+
   function draw(circle) {
     text = compact({ ...asked.filter, [located]: { $geoWithin: { $centerSphere: circle } } })
     run()
@@ -113,6 +141,7 @@
   function switchType() {
     const next = otherText ?? (pipeline ? '' : `[\n  {$match: ${text.trim() || '{}'}},\n]`)
     otherText = text
+    previewed = null
     text = next.trimStart().startsWith('[') === pipeline ? (pipeline ? '' : '[]') : next
   }
 
@@ -124,30 +153,40 @@
 
 <form class="ask" onsubmit={(e) => (e.preventDefault(), run())}>
   <Editor bind:value={text} {run} label="Query: a filter or an aggregation pipeline" hint={'A filter such as {country: "IS"}. Leave it empty to match all documents.'} complete={completer(() => fields)} />
+  <div class="row options">
+    {#if !pipeline}
+      <label class="field grow">Projection<input bind:value={projection} placeholder="name,age or -notes" /></label>
+      <label class="field grow">Sort<input bind:value={sort} placeholder="name,-age" /></label>
+    {/if}
+    <label class="field">Limit<input type="number" min="1" max="1000" bind:value={limit} /></label>
+    <label class="field">As of<input type="datetime-local" step="1" bind:value={at} /></label>
+  </div>
   <div class="row">
     <span class="tabs" role="group" aria-label="Query type">
       <button type="button" aria-pressed={!pipeline} onclick={() => pipeline && switchType()}>Filter</button>
       <button type="button" aria-pressed={pipeline} onclick={() => pipeline || switchType()}>Pipeline</button>
     </span>
-    {#if !pipeline}<label class="row small muted">Sort <input bind:value={sort} placeholder="name,-age" size="8" /></label>{/if}
-    <label class="row small muted">Limit <input type="number" min="1" max="1000" bind:value={limit} /></label>
-    <label class="row small muted">As of <input type="datetime-local" step="1" bind:value={at} /></label>
     <button class="main" title="Ctrl+Enter">{busy ? 'Running…' : 'Run'}</button>
-    <button type="button" aria-pressed={explain} onclick={() => (explain = !explain)}>Explain</button>
+    <button type="button" aria-pressed={explained} onclick={toggleExplain}>Explain</button>
+    {#if pipeline}<button type="button" onclick={() => (previewed = { ...typed })}>Preview stages</button>{/if}
+    {#if answer?.documents.length && !previewed}
+      <span class="push"><Export request={asked.request} omit={aggregated ? [] : omitted} /></span>
+    {/if}
   </div>
 </form>
 
 {#if error}<p class="failure" role="alert">{error}</p>{/if}
 
-{#if answer}
+{#if previewed}
+  {#key previewed}<Stages request={previewed} />{/key}
+{:else if answer}
   <div class="head result">
     <span role="status">
       {plural(answer.documents.length, aggregated ? 'result' : 'document')}{#if answer.more}, more available{/if}
-      <span class="muted">in {micros(answer.micros)}{#if answer.cost}, {count(answer.cost.Docs)} examined{/if}</span>
+      <span class="muted">in {micros(answer.micros)}{#if answer.cost?.Docs}, {count(answer.cost.Docs)} examined{/if}</span>
     </span>
     <Live request={asked.request} show={(result) => (answer = { ...answer, ...result })} />
-    <span class="push"><Export name={collection} documents={answer.documents} omit={aggregated ? [] : kept} partial={!!answer.more} /></span>
-    <span class="tabs" role="group" aria-label="Show results as">
+    <span class="tabs push" role="group" aria-label="Show results as">
       {#each views as [v, title] (v)}<button aria-pressed={view === v} onclick={() => place({ view: v === 'table' ? '' : v })}>{title}</button>{/each}
     </span>
   </div>
@@ -160,7 +199,9 @@
       {/key}
     </div>
   {/if}
-  {#if explain}<div class="plans"><Plan uses={answer.uses} stages={answer.stages} /></div>{/if}
+  {#if explained}
+    <div class="plans"><Plan uses={answer.uses ?? answer.stages?.[0]?.Uses ?? []} stages={answer.stages} /></div>
+  {/if}
 
   {#if view === 'map'}
     {#if points.length}
@@ -170,7 +211,7 @@
   {:else if view === 'json'}
     <div class="json">
       {#each answer.documents as d, i (i)}
-        <Scroll label="A document" className="one"><Json text={pretty(Object.fromEntries(Object.entries(d).filter(([k]) => !kept.includes(k))))} /></Scroll>
+        <Scroll label="A document" className="one"><Json text={pretty(Object.fromEntries(Object.entries(d).filter(([k]) => !omitted.includes(k))))} /></Scroll>
       {/each}
     </div>
   {:else if answer.documents.length}
@@ -179,11 +220,16 @@
         <thead><tr>{#each columns as c (c)}<th class={[isNumber(answer.documents[0][c]) && 'num']}>{c}</th>{/each}</tr></thead>
         <tbody>
           {#each answer.documents as d, i (i)}
-            <tr class={[aggregated ? '' : 'pick', !aggregated && open === idOf(d) && 'picked']} onclick={() => pick(d)}>
-              {#each columns as c, j (c)}
+            <tr class={[!aggregated && open === idOf(d) && 'picked']}>
+              {#each columns as c (c)}
                 {const v = $derived(Object.hasOwn(d, c) ? d[c] : undefined)}
                 <td class={['clip', isNumber(v) && 'num', v === null && 'muted']} title={cell(v).length > 40 ? cell(v).slice(0, 500) : undefined}>
-                  {#if j === 0 && !aggregated}<button class="plain id" onclick={(e) => (e.stopPropagation(), pick(d))}>{cell(v).slice(0, 200)}</button>{:else}{cell(v).slice(0, 200)}{/if}
+                  {#if c === '_id' && !aggregated}<button class="plain id" onclick={() => pick(d)}>{cell(v).slice(0, 200)}</button>
+                  {:else if editable(c)}
+                    {#key idOf(d)}
+                      <Cell {collection} id={idOf(d)} field={c} shown={cell(v).slice(0, 200)} saved={edited} />
+                    {/key}
+                  {:else}{cell(v).slice(0, 200)}{/if}
                 </td>
               {/each}
             </tr>
@@ -204,8 +250,11 @@
 
 <style>
   .ask { display: grid; gap: 8px; }
+  .options { gap: 8px 12px; }
+  .grow { flex: 1 1 130px; }
+  .options input { height: 32px; }
   .push { margin-left: auto; }
-  input[type='number'] { width: 68px; }
+  input[type='number'] { width: 80px; }
   input[type='datetime-local'] { width: 228px; }
   input { color: var(--text); font-size: 14px; }
   .failure { margin-top: 12px; white-space: pre-wrap; }
@@ -217,6 +266,7 @@
   .json { display: grid; gap: 8px; }
   :global(.scroll.one) { padding: 10px 14px; }
   .advice { display: flex; flex-wrap: wrap; gap: 8px 16px; align-items: center; justify-content: space-between; background: var(--warn-soft); border-radius: 8px; padding: 9px 14px; margin-bottom: 10px; }
+  .advice > p { flex: 1 1 300px; }
   .plans { margin-bottom: 12px; }
   .more { margin-top: 10px; }
   .same { margin-top: 14px; }

@@ -4,6 +4,7 @@
   import { compact } from '../lib/json.js'
   import { command } from '../lib/command.js'
   import { count, duration } from '../lib/format.js'
+  import { indexFields, indexKind } from '../lib/indexkinds.ts'
   import Act from '../parts/Act.svelte'
   import IndexAdvice from '../parts/IndexAdvice.svelte'
   import Scroll from '../parts/Scroll.svelte'
@@ -46,7 +47,6 @@
     await load()
   }
   const kinds = (x) => [x.automatic && 'automatic', x.unique && 'unique', x.sparse && 'sparse', x.global && 'global', x.hidden && 'hidden', x.expireAfterSeconds !== undefined && `TTL ${duration(x.expireAfterSeconds)}`, x.include && `includes ${x.include.join(', ')}`, x.where && `where ${compact(x.where)}`].filter(Boolean)
-  const fieldName = (f) => (f.descending ? '-' : '') + f.path + (f.hashed ? ':hashed' : '')
 </script>
 
 {#if error}<p class="failure" role="alert">{error}</p>{/if}
@@ -62,12 +62,13 @@
 {#if all?.length}
   <Scroll label="Indexes">
     <table>
-      <thead><tr><th>Index</th><th>Fields</th><th>Options</th><th>State</th><th><span class="skip">Actions</span></th></tr></thead>
+      <thead><tr><th>Index</th><th>Kind</th><th>Fields</th><th>Options</th><th>State</th><th><span class="skip">Actions</span></th></tr></thead>
       <tbody>
         {#each all as x (x.name)}
           <tr>
             <td><strong>{x.name}</strong></td>
-            <td class="mono">{x.fields?.map(fieldName).join(', ')}</td>
+            <td>{indexKind(x)}</td>
+            <td class="mono">{indexFields(x).join(', ')}</td>
             <td>{kinds(x).join(', ') || '–'}</td>
             <td>
               {#if x.error}<span class="bad">{x.error}</span>

@@ -5,6 +5,7 @@
   import { history, type Row } from '../lib/history'
   import Chart from '../parts/Chart.svelte'
   import Command from '../parts/Command.svelte'
+  import LatencyChart from '../parts/LatencyChart.svelte'
 
   interface Insight {
     summary: string
@@ -78,7 +79,7 @@
     {@const nodes = source.nodes.slice(0, colours.length).map((n) => n.node)}
     <div class="charts">
       <Chart title="Requests" unit="per second" of="requests" {nodes} {source} />
-      <Chart title="Latency" unit="ms" of="latency" {nodes} {source} />
+      <LatencyChart {nodes} {source} />
       <Chart title="CPU" unit="% of a core" of="cpu" {nodes} {source} />
       <Chart title="Free disk space" unit="GiB" of="disk" {nodes} {source} />
     </div>

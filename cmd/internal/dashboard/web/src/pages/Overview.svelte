@@ -5,6 +5,7 @@
   import Act from '../parts/Act.svelte'
   import Chart from '../parts/Chart.svelte'
   import Command from '../parts/Command.svelte'
+  import LatencyChart from '../parts/LatencyChart.svelte'
   import Connect from '../parts/Connect.svelte'
   import Scroll from '../parts/Scroll.svelte'
 
@@ -56,7 +57,7 @@
 
   <section class="part charts" aria-label="Load">
     <Chart title="Requests" unit="per second" of="requests" nodes={busiest} />
-    <Chart title="Latency" unit="ms" of="latency" nodes={busiest} />
+    <LatencyChart nodes={busiest} />
     <Chart title="CPU" unit="% of a core" of="cpu" nodes={busiest} />
     <Chart title="Log sync" unit="ms" of="sync" nodes={busiest} />
   </section>
@@ -194,6 +195,7 @@
   .charts { display: grid; grid-template-columns: repeat(4, minmax(0, 1fr)); gap: 22px; }
   .disk { display: flex; align-items: center; gap: 8px; white-space: nowrap; }
   meter { width: 54px; height: 9px; }
+  th, td { padding-inline: 9px; }
   td { white-space: nowrap; }
   .key { display: inline-block; width: 12px; height: 3px; border-radius: 2px; margin-right: 7px; vertical-align: 3.5px; }
   .cell { text-align: center; width: 64px; }

@@ -83,6 +83,8 @@
     <select aria-label="Dialect" bind:value={draft.validator}><option value={false}>JSON Schema</option><option value={true}>MongoDB validator</option></select>
     <label class="row small muted">Level <select bind:value={draft.level}><option>strict</option><option>moderate</option><option>off</option></select></label>
     <label class="row small muted">Action <select bind:value={draft.action}><option>error</option><option>warn</option></select></label>
+  </div>
+  <div class="row top">
     <button disabled={busy} onclick={() => show(infer)}>Infer</button>
     <button disabled={busy || !draft.text} onclick={() => show(async () => (report = await ask('checkSchema', { collection, ...draft })))}>Check</button>
     <Act label="Set schema" title="Set the schema of {collection}" text="Later writes must satisfy it. Stored documents are not checked." disabled={!draft.text} command={command('schema', 'set', collection, '--file', 'schema.json', ...flags)} run={() => change('setSchema')}>

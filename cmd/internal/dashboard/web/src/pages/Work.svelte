@@ -49,7 +49,8 @@
   }
 
   function advice(s) {
-    if (s.plan !== 'all documents' || !needsIndex(s.docs / s.calls, s.found / s.calls)) return null
+    if (!/^collection scan(?!, after an index)/.test(s.plan)) return null
+    if (!needsIndex(s.docs / s.calls, s.found / s.calls)) return null
     const q = ofShape(s.shape)
     const fields = q && fieldsFor(q.filter, q.sort)
     return fields?.length ? fields : null

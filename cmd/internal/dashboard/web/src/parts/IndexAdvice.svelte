@@ -69,18 +69,27 @@
   </div>
   {#if error}<p class="muted">No advice: {error}</p>{/if}
   {#if advice?.missing}<p class="warn small">The advice is incomplete. Not responding: {advice.missing.join(', ')}</p>{/if}
-  {#if advice?.proposals || advice?.removals}
+  {#if advice?.proposals || advice?.changes || advice?.removals}
     <Scroll label="Index advice">
       <table>
         <thead><tr>{@render columns()}<th><span class="skip">Actions</span></th></tr></thead>
         <tbody>
-          {#each [...(advice.proposals ?? []), ...(advice.removals ?? [])] as r, i (i)}
+          {#each [...(advice.proposals ?? []), ...(advice.changes ?? []), ...(advice.removals ?? [])] as r, i (i)}
             <tr>
               {@render evidence(r)}
               <td class="end">
                 {#if r.action === 'create'}
                   <Act small label="Create" title="Create {r.name}" command={createCommand(r)} run={() => apply(data.createProposed(collection, r))}>
                     <p>The index is built in the background.</p>
+                  </Act>
+                {:else if r.action === 'global' || r.action === 'local'}
+                  {const scope = $derived(r.action)}
+                  <Act
+                    small label="Make {scope}" title="Make {r.name} {scope}"
+                    command={command('index', 'global', collection, r.name, scope === 'local' && '--off')}
+                    run={() => apply(data.changeIndex(collection, r.name, scope))}
+                  >
+                    <p>With a global index, a lookup reads fewer shard groups, and a write costs more.</p>
                   </Act>
                 {:else}
                   <Act small danger label="Drop" title="Drop {r.name}" command={command('index', 'drop', collection, r.name)} run={() => apply(data.changeIndex(collection, r.name, 'drop'))}>
@@ -113,5 +122,6 @@
 {/if}
 
 <style>
+  th.num { white-space: normal; width: 110px; }
   .why { min-width: 260px; overflow-wrap: anywhere; }
 </style>

@@ -1,6 +1,6 @@
 <script lang="ts">
   // A switch that keeps the results of the last query up to date, through /v1/live.
-  import { filterAndSort, type Query } from '../lib/data.ts'
+  import { findMembers, type Query } from '../lib/data.ts'
   import type { Row } from '../lib/export.ts'
   import { compact, parse } from '../lib/json.js'
 
@@ -16,14 +16,14 @@
   let wanted = $state(false)
   let problem = $state('')
   let attempt = $state(0)
-  const possible = $derived(!request.text.startsWith('[') && !request.at)
+  const possible = $derived(!request.text.startsWith('[') && !request.at && !request.fields.includes('-_id'))
 
   const idText = (id: unknown): string => (typeof id === 'string' && !id.startsWith(':') ? id : `:${compact(id)}`)
 
   $effect(() => {
     if (!wanted || !possible) return undefined
     const next = attempt + 1
-    const message = `{"subscribe":[{"id":1,"collection":${JSON.stringify(request.collection)},${filterAndSort(request)},"limit":${request.limit + 1}}]}`
+    const message = `{"subscribe":[{"id":1,"collection":${JSON.stringify(request.collection)},${findMembers(request)},"limit":${request.limit + 1}}]}`
     const socket = new WebSocket(`${location.origin.replace(/^http/, 'ws')}/v1/live`)
     const listening = new AbortController()
     const options = { signal: listening.signal }
@@ -64,7 +64,7 @@
   })
 </script>
 
-<label class="row small" title={possible ? 'Update the results as the data changes' : 'Only a filter on current data can be live'}>
+<label class="row small" title={possible ? 'Update the results as the data changes' : 'Only a filter on current data, with _id, can be live'}>
   <input type="checkbox" role="switch" bind:checked={wanted} disabled={!possible} onchange={() => (problem = '')} />
   Live
 </label>

@@ -23,13 +23,16 @@
     }
     return [...all.values()]
   })
+  const withheld = $derived(uses[0]?.How === 'withheld by the access policy') // exec.PlanWithheld
+  const title = (p) => (p.Index ? `Index ${p.Index}` : p.How === 'by ID' ? 'Lookup by ID' : 'Collection scan')
   const widest = (all, of) => Math.max(1, ...all.map(of))
   const part = (n, of) => Math.max((100 * n) / of, n ? 1 : 0)
 </script>
 
-{#each plans as p, i (i)}
+{#if withheld}<p class="muted">No plan is shown, because the access policy withholds it.</p>{/if}
+{#each withheld ? [] : plans as p, i (i)}
   <div class="plan">
-    <p class="head2"><strong>{p.Index ? `Index ${p.Index}` : 'Collection scan'}</strong> <span class="muted">{p.groups} {p.groups === 1 ? 'shard group' : 'shard groups'}, {micros(p.Micros)}</span></p>
+    <p class="head2"><strong>{title(p)}</strong> <span class="muted">{p.groups} {p.groups === 1 ? 'shard group' : 'shard groups'}, {micros(p.Micros)}</span></p>
     {#if p.Steps.length}
       {const most = $derived(widest(p.Steps, (s) => s.Rows))}
       <ol>
