@@ -109,7 +109,8 @@ func formCluster(t testing.TB, clusterID string, nodes, shards, apart int, parti
 		c.Ids = append(c.Ids, id)
 		members = append(members, placement.Node{ID: id, PeerAddr: string(id), Incarnation: "i", Level: level})
 	}
-	groups, err := placement.PlanGroups(members, shards, nodes, api.LeadersSpread)
+	const maxReplicas = 4 // the nodes of a larger cluster lack some
+	groups, err := placement.PlanGroups(members, shards, min(nodes, maxReplicas), api.LeadersSpread)
 	if err != nil {
 		t.Fatal(err)
 	}

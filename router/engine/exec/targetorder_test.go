@@ -55,7 +55,7 @@ func TestTargetedFinds(t *testing.T) {
 		Global(api.IndexSpec{Fields: By("t", "at").Fields, Collation: anyCase}), Global(api.IndexSpec{Fields: By("t", "at").Fields, Partial: fromJSON(`{"k":1}`)}),
 		unique(By("u")), unique(By("k", "-u")), unique(api.IndexSpec{Fields: By("u").Fields, Collation: anyCase}),
 	} {
-		c := NewFakeCluster(t, 3, 12)
+		c := NewFakeCluster(t, 3+3*(i%2), 12) // six nodes read in one round
 		r := anything{rand.New(rand.NewPCG(*indexSeed, uint64(i)))}
 		stored, serials := map[string]doc.Raw{}, 0
 		put := func() {
