@@ -72,7 +72,7 @@ func (d *groupDictionary) total(key []byte) fsm.Total {
 	return t
 }
 
-func (d *groupDictionary) first(from, to []byte) (key []byte) {
+func (d *groupDictionary) first(from, to []byte) []byte {
 	prefix := fieldPrefix(from)
 	v, isOpen := d.vocabularies[string(prefix)]
 	if !isOpen && len(prefix) > 0 && d.err == nil {
@@ -82,6 +82,7 @@ func (d *groupDictionary) first(from, to []byte) (key []byte) {
 	if v != nil {
 		return v.first(from, to)
 	}
+	var key []byte
 	if d.err == nil {
 		d.err = d.search.Entries(index.Range{From: from, To: to}, false, func(e fsm.IndexEntry) bool {
 			key = bytes.Clone(e.Key)

@@ -40,6 +40,9 @@ type windowSearch struct {
 // maxWindowLeaves bounds the leaves of such a search, whose weights take a quadratic number of steps.
 const maxWindowLeaves = 1024
 
+// bandWidth is the share of a window's bound that one band of a single list covers.
+const bandWidth = 0.15
+
 // roundingRoom makes a sum of 32-bit numbers a bound of the exact one.
 const roundingRoom = 1.0002
 
@@ -226,23 +229,41 @@ func (w *windowSearch) searchWindow(in *window, sums *[windowSize]float32) {
 	for _, b := range in.blocks {
 		w.scan.ReadInMemory(len(b.postings))
 	}
-	floor := float32(max(w.floor(), math.SmallestNonzeroFloat32))
-	w.pending = in.appendReaching(w.pending[:0], floor, sums)
-	heap.Init(&w.pending)
-	for len(w.pending) > 0 && float64(w.pending[0].sum) >= w.floor() && !w.queue.failed {
-		w.offer(in, w.pending[0].document)
-		heap.Pop(&w.pending)
+	// The best documents raise the floor, so a single list is read in bands, and the lower ones are rarely needed.
+	ceiling := float32(math.Inf(1))
+	for band := 1; float64(ceiling) > w.floor() && !w.queue.failed; band++ {
+		floor := float32(max(w.floor(), math.SmallestNonzeroFloat32))
+		isLast := true
+		if limit := float32(in.bound * (1 - bandWidth*float64(band))); len(in.blocks) == 1 && limit > floor {
+			floor, isLast = limit, false
+		}
+		w.pending = in.appendReaching(w.pending[:0], floor, ceiling, sums)
+		w.offerPending(in)
+		if isLast {
+			break
+		}
+		ceiling = floor
 	}
 	w.best.trim()
 	w.queue.flush()
 }
 
-// appendReaching appends the documents of the essential lists whose bound reaches a floor.
-func (in *window) appendReaching(dst bounded, floor float32, sums *[windowSize]float32) bounded {
+// offerPending offers the documents with the highest bounds first.
+func (w *windowSearch) offerPending(in *window) {
+	heap.Init(&w.pending)
+	for len(w.pending) > 0 && float64(w.pending[0].sum) >= w.floor() && !w.queue.failed {
+		w.offer(in, w.pending[0].document)
+		heap.Pop(&w.pending)
+	}
+}
+
+// appendReaching appends the documents of the essential lists whose bound reaches a floor. That of a single list
+// is also below a ceiling.
+func (in *window) appendReaching(dst bounded, floor, ceiling float32, sums *[windowSize]float32) bounded {
 	if len(in.blocks) == 1 { // there is nothing to add up
 		bounds := in.blocks[0].list.bounds
 		for _, p := range in.blocks[0].postings {
-			if bound := bounds[p.impact()]; bound >= floor {
+			if bound := bounds[p.impact()]; bound >= floor && bound < ceiling {
 				dst = append(dst, boundedDocument{bound, p.document()})
 			}
 		}
