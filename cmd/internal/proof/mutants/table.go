@@ -185,7 +185,8 @@ var (
 	targetedCommit  = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestTargetedCommit$", seconds: 10}
 	oneRound        = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestOneRoundOfOneInstant$", seconds: 10}
 	bulkRetries     = catcher{ring: "unit", pkg: "router/engine/mutate", run: "^TestBulkAppliesOnce$", seconds: 10}
-	spreads         = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestSpread", seconds: 20}
+	spreads         = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestSpreadUnderWrites$", seconds: 20}
+	spreadWaits     = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestSpreadAwaitsPrepared$", seconds: 20}
 	becomesGlobal   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestIndexBecomesGlobal$", seconds: 10}
 	pipelineInstant = catcher{ring: "unit", pkg: "router/engine", run: "^TestPipelineOfOneInstant$", seconds: 10}
 	joinTimestamps  = catcher{ring: "unit", pkg: "router/engine", run: "^TestJoinSeesAcknowledgedWrite$", seconds: 10}
@@ -453,7 +454,7 @@ var table = []row{
 	{mutant.TargetBeforeBuild, "entries by value are read at a timestamp before their build", becomesGlobal, `at an earlier timestamp`, 1},
 	{mutant.TargetUnvalidated, "a commit does not depend on the entries by value that it has read", simTargeted, `write skew`, 10},
 	{mutant.SpreadDeletesOnce, "during a spread, writes delete an entry only in its new bucket", spreads, `an entry names`, 1},
-	{mutant.SpreadUndrained, "a spread does not wait for the writes of its previous phase", spreads, `has not waited`, 1},
+	{mutant.SpreadUndrained, "a spread does not wait for the writes of its previous phase", spreadWaits, `has not waited`, 1},
 	{mutant.BulkRepeated, "a bulk transaction repeats writes that have a result", bulkRetries, `want version 1`, 1},
 	{mutant.PositionIgnored, "a read in one round is validated only from its own log index", oneRound, `want b`, 1},
 	{mutant.PositionLearnedLate, "a read in one round is validated from a log index that is younger than the find", oneRound, `want b`, 1},
