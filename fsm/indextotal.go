@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 	"hash/maphash"
 	"sync"
@@ -76,21 +77,34 @@ func (c *totals) put(k totalKey, t totalAt) {
 	c.known[k] = t
 }
 
-// Total summarizes the entries that Entries finds for one key.
-func (s *snapshot) Total(in int, x *plan.Index, key []byte) (t Total, err error) {
+// totalKeyOf names the total of one key in a range, and returns the range's partitions.
+func (s *snapshot) totalKeyOf(in int, x *plan.Index, key []byte) (k totalKey, places []placement.PartitionID, err error) {
 	if _, _, err = s.indexes(in); err != nil { // which pins the rows
-		return t, err
+		return k, nil, err
 	}
-	places, err := s.lies(in)
-	if err != nil {
-		return t, err
+	if places, err = s.lies(in); err != nil {
+		return k, nil, err
 	}
 	partitions := make([]byte, 0, 2048)
 	for _, p := range places {
 		partitions = binary.AppendUvarint(partitions, uint64(p))
 	}
+	return totalKey{placement.IndexID(x.Number), string(key), s.of.Ranges[in].Prefix, maphash.Bytes(partitionsSeed, partitions)}, places, nil
+}
+
+// rows returns the span of the key's entries.
+func (k *totalKey) rows(g placement.GroupID) (start, end []byte) {
+	start = append(mvcc.AppendNumbered(nil, g, mvcc.KindIndex, uint32(k.index)), k.key...)
+	return start, index.After(start)
+}
+
+// Total summarizes the entries that Entries finds for one key.
+func (s *snapshot) Total(in int, x *plan.Index, key []byte) (t Total, err error) {
+	k, places, err := s.totalKeyOf(in, x, key)
+	if err != nil {
+		return t, err
+	}
 	r, v := &s.of.Ranges[in], s.m.view.Load()
-	k := totalKey{placement.IndexID(x.Number), string(key), r.Prefix, maphash.Bytes(partitionsSeed, partitions)}
 	old, current := s.m.totals.get(k), false
 	// A total of a later time is of no use, because this snapshot's rows may lack versions up to it.
 	if old.at > v.shifted && old.at <= s.at && old.at >= v.horizons.Get(r.Collection) {
@@ -111,8 +125,7 @@ func (s *snapshot) Total(in int, x *plan.Index, key []byte) (t Total, err error)
 
 // advance brings a total to the snapshot's timestamp. ok is false if counting anew costs less.
 func (s *snapshot) advance(in int, places []placement.PartitionID, k *totalKey, old totalAt) (t Total, ok bool, err error) {
-	start := append(mvcc.AppendNumbered(nil, s.m.group, mvcc.KindIndex, uint32(k.index)), k.key...)
-	end := index.After(start)
+	start, end := k.rows(s.m.group)
 	if old.at == s.at || s.m.written.untouched(start, end, old.at) || mutant.On(mutant.TotalOutdated) {
 		return old.Total, true, nil
 	}
@@ -141,5 +154,37 @@ func (s *snapshot) advance(in int, places []placement.PartitionID, k *totalKey, 
 	return t, true, nil
 }
 
-// Total is refused: it would depend on more entries than it reads.
-func (g *Glance) Total(int, *plan.Index, []byte) (Total, error) { return Total{}, ErrGlance }
+// Total is Snapshot's, if the key is rare or its remembered total is still current. So a search of an index
+// that is being written fails before it has done much work, and its repetition at a snapshot updates the total.
+func (g *Glance) Total(in int, x *plan.Index, key []byte) (t Total, err error) {
+	k, _, err := g.totalKeyOf(in, x, key)
+	if err != nil || !g.dependOnKeys(in, x, key) {
+		return t, cmp.Or(err, ErrGlance)
+	}
+	start, end := k.rows(g.m.group)
+	old := g.m.totals.get(k)
+	if old.at > g.m.view.Load().shifted && g.m.written.untouched(start, end, old.at) {
+		return old.Total, nil
+	}
+	err = g.snapshot.Entries(in, x, index.Range{From: key, To: index.After(key)}, false, func(e IndexEntry) bool {
+		t.Add(e.Stored, 1)
+		return t.Entries < minRememberedEntries
+	})
+	if t.Entries >= minRememberedEntries {
+		return Total{}, ErrGlance
+	}
+	return t, err
+}
+
+// dependOnKeys adds all entries with a prefix to the read set, and reports whether it could. A transaction's search
+// depends on the whole collection instead.
+func (g *Glance) dependOnKeys(in int, x *plan.Index, prefix []byte) bool {
+	if g.visit == nil || !g.glance || len(g.seen.spans) >= maxSeen {
+		return false
+	}
+	if !mutant.On(mutant.TermsUnvalidated) {
+		id := placement.IndexID(x.Number)
+		g.searched(in, indexSpan(id, prefix, index.After(prefix)), seenIndex{id, x.Traits})
+	}
+	return true
+}

@@ -106,9 +106,12 @@ func (s *snapshot) ResidentKeys(in int, x *plan.Index, prefix []byte, summary fu
 	return &ResidentKeys{Copy: v.data, Changed: v.sortedKeys(), IsWhole: isWhole}, nil
 }
 
-// ResidentKeys has no summary: a read would depend on all entries.
-func (*Glance) ResidentKeys(int, *plan.Index, []byte, func() Resident) (*ResidentKeys, error) {
-	return nil, nil
+// ResidentKeys is Snapshot's.
+func (g *Glance) ResidentKeys(in int, x *plan.Index, prefix []byte, summary func() Resident) (*ResidentKeys, error) {
+	if !g.dependOnKeys(in, x, prefix) {
+		return nil, nil
+	}
+	return g.snapshot.ResidentKeys(in, x, prefix, summary)
 }
 
 // Resident is Snapshot's.

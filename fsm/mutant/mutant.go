@@ -335,6 +335,7 @@ const (
 const (
 	IndexGoneKept      Name = "index-gone-kept"       // an entry stays when its document has the value no more
 	IndexStoredKept    Name = "index-stored-kept"     // an entry goes on storing fields as the document had them before
+	TermsUnvalidated   Name = "terms-unvalidated"     // an optimistic search does not depend on its term statistics
 	TotalOutdated      Name = "total-outdated"        // the number of documents with a term stays as it was first counted
 	SearchSkipsTooMuch Name = "search-skips-too-much" // a top-k search skips documents that belong to it
 	IndexTxnUnkept     Name = "index-txn-unkept"      // transactions write no entries

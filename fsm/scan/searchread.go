@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Total summarizes the entries of one key of the index. It needs a snapshot at a timestamp.
+// Total summarizes the entries of one key of the index.
 func (s *Search) Total(key []byte) (fsm.Total, error) {
 	snapshot, ok := s.x.storage.(interface {
 		Total(in int, x *plan.Index, key []byte) (fsm.Total, error)

@@ -46,7 +46,7 @@ func chooseConsistency(q *api.FindRequest) consistency {
 		return snapshot
 	case q.Narrow:
 		return validatedAtCommit
-	case q.NoCursor && q.AtTime == 0 && !ranksAtSnapshot(q.Rank):
+	case q.NoCursor && q.AtTime == 0:
 		return validated
 	}
 	return snapshot

@@ -1,7 +1,6 @@
 package exec
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -62,12 +61,6 @@ func (f *findExecution) parseRank(o query.Options) *api.Error {
 	}
 	return nil
 }
-
-// ranksAtSnapshot reports whether a request's Rank, which is not validated yet, is a $search. An optimistic
-// attempt would fail at its statistics (scan.Search.Total).
-func ranksAtSnapshot(rank []byte) bool { return bytes.HasPrefix(rank, searchHead) }
-
-var searchHead = doc.AppendString(doc.AppendMapHead(nil, 1), "$search")
 
 // byScore stands for the sort of a find in rank order.
 var byScore, _ = doc.FromJSON([]byte(`{"score": {"$meta": "score"}}`))
@@ -158,6 +151,9 @@ func (f *findExecution) openRank(ctx context.Context) error {
 	counter, ok := rank.Ranker.(scan.Counter)
 	if !ok {
 		return nil
+	}
+	if f.optimistic != nil { // only leaders remember the statistics of frequent terms
+		f.optimistic.atLeaders = true
 	}
 	counting, all := *rank, scan.Accumulator{}
 	counting.Counting, counting.InOrder = true, false

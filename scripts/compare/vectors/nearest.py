@@ -14,6 +14,7 @@ import numpy as np
 import psycopg
 from orders.clusters import HOST, Idb
 from orders.postgres import start_postgres
+from orders.settings import ComparisonError
 
 from . import embeddings, indexes
 from .embeddings import DIMENSIONS, Vectors
@@ -113,11 +114,13 @@ def load_idb(idb: Idb, data: Data) -> Callable[[int], Search]:
 
 
 def await_clustering(idb: Idb) -> None:
-    """Waits until the memory of the codes stops changing."""
-    before = None
-    while (now := [codes_mib(idb, node) for node in idb.nodes]) != before:
-        before = now
+    """Waits until the nodes are idle. A node that clusters uses half a core."""
+    for _ in range(1000):
+        before = idb.cpu_seconds()
         time.sleep(SETTLED_SECONDS)
+        if idb.cpu_seconds() - before < 0.08 * SETTLED_SECONDS:
+            return
+    raise ComparisonError("the nodes do not become idle")
 
 
 class PackedVector(psycopg.adapt.Dumper):

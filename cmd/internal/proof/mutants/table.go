@@ -171,6 +171,7 @@ var (
 	changesClosed   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestChangesResolveIntents$", seconds: 30}
 	emptyIndex      = catcher{ring: "unit", pkg: "fsm", run: "^TestIndexOfEmptyCollection$", seconds: 10}
 	indexes         = catcher{ring: "unit", pkg: "fsm", run: "^TestIndexesFollowDocuments$", seconds: 30}
+	searchValidated = catcher{ring: "unit", pkg: "fsm/search", run: "^TestOptimisticSearchValidatesStatistics$", seconds: 20}
 	searchScores    = catcher{ring: "unit", pkg: "fsm/search", run: "^TestScoresAreClusterWide$", seconds: 20}
 	hooked          = catcher{ring: "unit", pkg: "router/engine/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
 	laggingNode     = catcher{ring: "unit", pkg: "router/engine", run: "^TestDropReachesLaggingNode$", seconds: 10}
@@ -430,6 +431,7 @@ var table = []row{
 	{mutant.GeoCoarseUnread, "a query for an area misses shapes whose cells are larger than its own", catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestGeoByIndex$", seconds: 30}, `by index .* by scan`, 1},
 	{mutant.IndexGoneKept, "an index entry stays when its document has the value no more", indexes, `index .* of collection`, 3},
 	{mutant.IndexStoredKept, "an index entry goes on storing fields as the document had them before", indexes, `index .* of collection`, 3},
+	{mutant.TermsUnvalidated, "an optimistic search does not depend on its term statistics", searchValidated, `was not noticed`, 1},
 	{mutant.TotalOutdated, "the number of documents with a term stays as it was first counted", searchScores, `after the commit`, 1},
 	{mutant.SearchSkipsTooMuch, "a top-k search skips documents that belong to it", searchScores, `with a limit|in pages`, 1},
 	{mutant.IndexTxnUnkept, "transactions write no index entries", indexes, `index .* of collection`, 3},
