@@ -120,7 +120,7 @@ part_scifact() {
     MONGOD=$MONGOD scripts/compare/text.sh "$(realpath "$SCIFACT")"
 }
 
-# the CPU time of a query on 3 and on 30 nodes
+# the CPU time of a query on 3, 12 and 30 nodes
 part_nodes() {
     need python3
     STEPS=nodes scripts/compare/scale.sh

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Measures queries on 3 and on 30 nodes, and text search in a million documents.
+# Measures queries on 3, 12 and 30 nodes, and text search in a million documents.
 #
 #   PG_BIN=folder scale.sh
 #

@@ -1,4 +1,4 @@
-"""The servers' CPU time per operation, with the same documents in a small and in a large cluster."""
+"""The servers' CPU time per operation, with the same documents in clusters of three sizes."""
 
 import statistics
 import time
@@ -12,7 +12,7 @@ from orders.data import Document
 from orders.settings import ComparisonError, Settings
 from pymongo.collection import Collection
 
-CLUSTERS = ((3, 8), (30, 80))  # nodes and shard groups
+CLUSTERS = ((3, 8), (12, 32), (30, 80))  # nodes and shard groups
 DOCUMENTS, PER_TENANT = 20_000, 500
 TENANTS = DOCUMENTS // PER_TENANT
 STEP_SECONDS = 1.5
@@ -102,11 +102,11 @@ def costs(settings: Settings, nodes: int, groups: int) -> list[float]:
 
 
 def measure(settings: Settings) -> bool:
-    small, large = (costs(settings, nodes, groups) for nodes, groups in CLUSTERS)
+    small, medium, large = (costs(settings, nodes, groups) for nodes, groups in CLUSTERS)
     names = [f"{nodes} nodes, {groups} groups (ms)" for nodes, groups in CLUSTERS]
-    print(f"\n| Operation | {' | '.join(names)} | Ratio | Target |\n|---|---|---|---|---|")
+    print(f"\n| Operation | {' | '.join(names)} | Ratio | Target |\n|---|---|---|---|---|---|")
     met = True
-    for step, few, many in zip(STEPS, small, large, strict=True):
-        print(f"| {step.name} | {few:.2f} | {many:.2f} | {many / few:.1f} | {step.target or ''} |")
+    for step, few, more, many in zip(STEPS, small, medium, large, strict=True):
+        print(f"| {step.name} | {few:.2f} | {more:.2f} | {many:.2f} | {many / few:.1f} | {step.target or ''} |")
         met &= step.target is None or many / few <= step.target
     return met

@@ -108,28 +108,39 @@ func BenchmarkLargeCatalog(b *testing.B) {
 	command(start(b, o), "restore", "backup", "restore", to)
 }
 
-// BenchmarkCatalogChange measures the creation of a collection with an index, one at a time.
+// BenchmarkCatalogChange measures the creation of a collection with an index, by one client and by many.
 func BenchmarkCatalogChange(b *testing.B) {
-	const collections = 50
 	for _, o := range []Options{{Nodes: 3, Shards: 8}, {Nodes: 10, Shards: 80}} {
-		b.Run(fmt.Sprint(o.Shards, "-groups"), func(b *testing.B) {
-			c, ctx := start(b, o), within(b, time.Hour)
-			db := dial(b, c)
-			pause(ctx, *idleTime/2) // a new cluster moves leaders
-			placementBefore, shardsBefore := logEntries(b, db)
-			_, cpu := spend(b, c, func() {
-				for i := range collections {
-					docs := db.Collection(fmt.Sprint("c", i))
-					x, err := docs.CreateIndex(ctx, client.Index{Fields: []string{"n"}})
-					require(b, errors.Join(err, docs.AwaitIndex(ctx, x.Name)))
-				}
+		for _, clients := range []int{1, 64} {
+			b.Run(fmt.Sprintf("%d-groups-%d-clients", o.Shards, clients), func(b *testing.B) {
+				measureCatalogChanges(b, start(b, o), clients)
 			})
-			placement, shards := logEntries(b, db)
-			b.ReportMetric(1000*cpu.Seconds()/collections, "CPU-ms/change")
-			b.ReportMetric((placement-placementBefore)/collections, "placement-entries/change")
-			b.ReportMetric((shards-shardsBefore)/collections, "shard-entries/change")
-		})
+		}
 	}
+}
+
+func measureCatalogChanges(b *testing.B, c *Cluster, clients int) {
+	const collections = 128
+	ctx := within(b, time.Hour)
+	db := dial(b, c)
+	pause(ctx, *idleTime/2) // a new cluster moves leaders
+	placementBefore, shardsBefore := logEntries(b, db)
+	_, cpu := spend(b, c, func() {
+		var g errgroup.Group
+		g.SetLimit(clients)
+		for i := range collections {
+			g.Go(func() error {
+				docs := db.Collection(fmt.Sprint("c", i))
+				x, err := docs.CreateIndex(ctx, client.Index{Fields: []string{"n"}})
+				return errors.Join(err, docs.AwaitIndex(ctx, x.Name))
+			})
+		}
+		require(b, g.Wait())
+	})
+	placement, shards := logEntries(b, db)
+	b.ReportMetric(1000*cpu.Seconds()/collections, "CPU-ms/change")
+	b.ReportMetric((placement-placementBefore)/collections, "placement-entries/change")
+	b.ReportMetric((shards-shardsBefore)/collections, "shard-entries/change")
 }
 
 // logEntries returns the length of the placement group's log, and the sum of those of the shard groups.
