@@ -23,6 +23,7 @@ import (
 //   - structs are maps of their exported fields, named and omitted by the tag
 //     `idb:"name,omitempty,omitzero"`, or where there is none by `json:"…"`;
 //     embedded structs are flattened as in encoding/json
+//   - a struct without exported fields is rejected, unless it is zero
 //   - a Marshaler makes its own value; else MarshalText makes a string; else
 //     MarshalJSON is read as JSON
 //   - so a UUID of the usual packages is a string, and a big.Int too. The tag's
@@ -304,6 +305,10 @@ func (m *marshaler) value(info *typeInfo, v reflect.Value) {
 }
 
 func (m *marshaler) structure(info *typeInfo, v reflect.Value) {
+	if info.opaque && !v.IsZero() {
+		m.refuse("%s has no exported fields, so its value would be lost (export them, or add a MarshalText method)", info.typ)
+		return
+	}
 	m.BeginMap()
 	fields := info.fields
 	if m.ordered {

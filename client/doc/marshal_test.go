@@ -281,3 +281,20 @@ func TestTypesAreLearnedOnceByMany(t *testing.T) {
 	}
 	wg.Wait()
 }
+
+func TestMarshalStructWithoutExportedFields(t *testing.T) {
+	type money struct{ cents int }
+	type omitted struct {
+		Cache int `idb:"-"`
+	}
+	for _, v := range []any{money{5}, &money{5}, struct{ money }{money{5}}, errors.New("failed")} {
+		if raw, err := Marshal(D{"price": v}); err == nil || !strings.Contains(err.Error(), "price") {
+			t.Errorf("%T is stored as %v, with the error %v", v, raw, err)
+		}
+	}
+	for _, v := range []any{struct{}{}, money{}, omitted{5}} {
+		if raw, err := Marshal(v); err != nil || raw.Len() != 0 {
+			t.Errorf("%T is stored as %v, with the error %v", v, raw, err)
+		}
+	}
+}

@@ -62,6 +62,7 @@ type typeInfo struct {
 	// The same fields in the order in which the struct has them.
 	written []*fieldInfo
 	meta    bool // some field is one of the names that begin with "_"
+	opaque  bool // a struct without exported fields
 }
 
 // fieldInfo is one field of a struct as stored.
@@ -211,6 +212,8 @@ func buildInfo(t reflect.Type, pending map[reflect.Type]*typeInfo) *typeInfo {
 	}
 	if kind == opStruct && (info.enc == opStruct || info.dec == opStruct) {
 		info.fields = structFields(t, pending)
+		isExported := func(f reflect.StructField) bool { return f.IsExported() && !f.Anonymous }
+		info.opaque = len(info.fields) == 0 && !slices.ContainsFunc(reflect.VisibleFields(t), isExported)
 		info.written = slices.SortedFunc(slices.Values(info.fields), func(a, b *fieldInfo) int { return slices.Compare(a.index, b.index) })
 		for i, f := range info.fields {
 			f.sorted = i
