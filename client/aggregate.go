@@ -144,6 +144,7 @@ type aggregation struct {
 
 	stages  []StageRun
 	missing []string
+	views   []byte
 }
 
 func (x *aggregation) Place(*route.View) (uint32, bool) { return 0, false }
@@ -160,6 +161,7 @@ func (x *aggregation) Part(body []byte) error {
 	x.pages = append(x.pages, append(Raw(nil), page.Results...))
 	x.stages = page.Stages
 	x.missing = page.Missing
+	x.views = page.Views
 	return nil
 }
 

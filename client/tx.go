@@ -76,11 +76,13 @@ func TxCheckUnique() TxOption { return func(c *txConfig) { c.CheckUnique = true 
 type Tx struct {
 	db *DB
 	s  *session.Tx
+
+	views *viewRead // the latest one
 }
 
 // Begin starts a transaction that Commit or Rollback ends. Nobody is asked yet.
 func (db *DB) Begin(opts ...TxOption) *Tx {
-	return &Tx{db, session.Begin(db.backend(), txOptions(opts))}
+	return &Tx{db: db, s: session.Begin(db.backend(), txOptions(opts))}
 }
 
 // Transact runs fn in a transaction and commits it. On a conflict (or because a
@@ -92,7 +94,13 @@ func (db *DB) Begin(opts ...TxOption) *Tx {
 // runs again. ErrOutcomeUnknown is returned only if ctx ended while the commit was
 // not decided.
 func (db *DB) Transact(ctx context.Context, fn func(tx *Tx) error, opts ...TxOption) error {
-	return session.Transact(ctx, db.backend(), txOptions(opts), func(s *session.Tx) error { return fn(&Tx{db, s}) })
+	return session.Transact(ctx, db.backend(), txOptions(opts), func(s *session.Tx) error {
+		tx := &Tx{db: db, s: s}
+		if err := fn(tx); err != nil {
+			return err
+		}
+		return tx.validateViews(ctx)
+	})
 }
 
 // ID names the transaction, as errors and `idb txn list` show it.
@@ -130,6 +138,10 @@ type CommitResult struct {
 // when ctx ends while the outcome is not known: Commit may be called again then
 // and goes on asking.
 func (tx *Tx) Commit(ctx context.Context) (CommitResult, error) {
+	if err := tx.validateViews(ctx); err != nil {
+		tx.s.Rollback(ctx)
+		return CommitResult{}, err
+	}
 	if _, err := tx.s.Commit(ctx); err != nil {
 		return CommitResult{}, err
 	}

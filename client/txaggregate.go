@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"iter"
 
@@ -9,8 +10,8 @@ import (
 )
 
 // Aggregate runs a pipeline as Collection.Aggregate does, at the transaction's timestamp and with its writes.
-// The commit conflicts with any other write to a collection that the pipeline reads. The pipeline cannot read
-// a view, or have $out or $merge. Options: Let, Collation, Foreign, StagesTo, PlanOnly, MaxCost.
+// The commit conflicts with any other write to a collection that the pipeline reads, and with a change of
+// a view that it reads. It cannot have $out or $merge. Options: Let, Collation, Foreign, StagesTo, PlanOnly, MaxCost.
 func (c *TxCollection) Aggregate(ctx context.Context, pipeline any, opts ...ReadOption) iter.Seq2[Raw, error] {
 	return pipelineResults(func() ([]Raw, error) { return c.aggregate(ctx, pipeline, opts) })
 }
@@ -44,10 +45,44 @@ func (c *TxCollection) aggregate(ctx context.Context, pipeline any, opts []ReadO
 			x.sources = append(x.sources, api.PipelineSource{Collection: name, Own: own})
 		}
 	}
+	c.tx.noteViews(x.aggregation)
 	if r.indexes.stages != nil {
 		*r.indexes.stages = append(*r.indexes.stages, x.stages...)
 	}
 	return x.pages, nil
+}
+
+// viewRead is a pipeline that has read views, with the digest of their definitions.
+type viewRead struct {
+	req      api.AggregateRequest
+	digest   []byte
+	previous *viewRead
+}
+
+func (tx *Tx) noteViews(x *aggregation) {
+	for read := tx.views; read != nil; read = read.previous {
+		if bytes.Equal(read.digest, x.views) {
+			return
+		}
+	}
+	if len(x.views) > 0 {
+		tx.views = &viewRead{x.req, x.views, tx.views}
+	}
+}
+
+// validateViews returns a conflict if a view that a pipeline has read has changed. It checks each only once, so that
+// a repeated Commit reports the outcome of the first. Without sources, the server only parses the pipeline.
+func (tx *Tx) validateViews(ctx context.Context) error {
+	for ; tx.views != nil; tx.views = tx.views.previous {
+		x := &txAggregation{aggregation: &aggregation{req: tx.views.req}}
+		if err := tx.db.backend().do(ctx, api.KindSessionAggregate, route.Read, x); err != nil {
+			return refused(api.CodeTxnAborted, "commit", x.req.Collection, "", "a view could not be validated (run the transaction again): %v", err)
+		}
+		if !bytes.Equal(x.views, tx.views.digest) {
+			return refused(api.CodeTxnConflict, "commit", x.req.Collection, "", "a view was redefined or dropped (run the transaction again)")
+		}
+	}
+	return nil
 }
 
 // wantOwnWrites marks the query of readWhole for the backend. It is never sent.

@@ -26,6 +26,8 @@ type AggregatePage struct {
 	Stages  []StageRun `wire:"items"`
 	// Missing are the collections that SessionAggregateRequest.Sources lacks. The pipeline has not run then.
 	Missing []string `wire:"optional"`
+	// Views is a digest of the definitions of the pipeline's views, in a transaction that the client keeps; empty: it reads none.
+	Views []byte `wire:"optional"`
 }
 
 // StageRun is what a stage of a pipeline took. Stages stand in the order in which documents

@@ -612,6 +612,8 @@ func (m *AccessState) decode(r *reader) {
 func (m *AggregatePage) AppendTo(dst []byte) []byte {
 	n := 3
 	switch {
+	case len(m.Views) != 0:
+		n = 5
 	case len(m.Missing) != 0:
 		n = 4
 	}
@@ -629,6 +631,10 @@ func (m *AggregatePage) AppendTo(dst []byte) []byte {
 	for i := range m.Missing {
 		dst = msgp.AppendString(dst, m.Missing[i])
 	}
+	if n == 4 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Views)
 	return dst
 }
 
@@ -654,6 +660,7 @@ func (m *AggregatePage) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	m.Views = bytes.Clone(r.bytes())
 	r.close(outer)
 }
 

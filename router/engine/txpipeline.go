@@ -3,6 +3,8 @@ package engine
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"fmt"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
@@ -19,11 +21,15 @@ func (s *Session) SessionAggregate(
 		return nil, mongoError(263, "$out and $merge cannot be used in a transaction")
 	}
 	if req.Transaction == (api.RequestID{}) {
-		r := &clientTxReader{sessionReader{backend{s: s}}, req.Query.AtTime, map[string][]api.Document{}}
+		r := &clientTxReader{sessionReader: sessionReader{backend{s: s}}, at: req.Query.AtTime, own: map[string][]api.Document{}}
 		for _, source := range req.Sources {
 			r.own[source.Collection] = source.Own
 		}
-		return s.aggregate(ctx, &req.Query, &Query{reader: r, view: s.rejectView}, send)
+		last, e := s.aggregate(ctx, &req.Query, &Query{reader: r, view: r.view}, send)
+		if e == nil {
+			last.Views = r.views
+		}
+		return last, e
 	}
 	if req.Query.AtTime != 0 || len(req.Sources) > 0 {
 		return nil, api.Refuse(api.CodeBadRequest, "a pipeline in a session has no AtTime and no Sources")
@@ -36,15 +42,6 @@ func (s *Session) SessionAggregate(
 		return nil
 	})
 	return last, cmp.Or(e, failure)
-}
-
-// rejectView is Session.View for a transaction whose commit cannot validate a view's definition.
-func (s *Session) rejectView(ctx context.Context, name string) (*api.View, error) {
-	isView, err := s.IsView(ctx, name)
-	if isView {
-		return nil, NotOnView(name)
-	}
-	return nil, err
 }
 
 // heldTxReader reads in a held transaction, which may have written to a collection that does not exist yet.
@@ -63,6 +60,18 @@ type clientTxReader struct {
 	sessionReader
 	at  uint64
 	own map[string][]api.Document // by collection
+
+	views []byte // the digest of the views that the pipeline has named so far
+}
+
+// view is Session.View. The commit does not validate definitions, so the client compares their digest before it.
+func (r *clientTxReader) view(ctx context.Context, name string) (*api.View, error) {
+	v, err := r.s.View(ctx, name)
+	if v != nil {
+		digest := sha256.Sum256(fmt.Appendf(nil, "%x %q %q %x %x", r.views, name, v.On, v.Pipeline, v.Collation))
+		r.views = digest[:]
+	}
+	return v, err
 }
 
 func (r *clientTxReader) Find(ctx context.Context, req *api.FindRequest) (*api.FindPage, error) {

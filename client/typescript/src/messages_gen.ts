@@ -133,7 +133,7 @@ export const Kind = {
   SessionAggregate: { number: 139, request: "SessionAggregateRequest", reply: "AggregatePage" } as KindOf<SessionAggregateRequest, AggregatePage>,
 };
 
-export interface AggregatePage { results: Uint8Array; time: bigint; stages: Array<StageRun>; missing: Array<string> }
+export interface AggregatePage { results: Uint8Array; time: bigint; stages: Array<StageRun>; missing: Array<string>; views: Uint8Array }
 export interface AggregateRequest { collection: string; pipeline: Uint8Array; let: Uint8Array; collation: Uint8Array; foreign: boolean; atTime: bigint; explain: boolean; job: string; maxCost: bigint; planOnly: boolean }
 export interface AlterRequest { name: string; action: number; requestId: RequestID; options: CollectionOptions; setRetention: boolean; setVersions: boolean; index: IndexInfo; view: View; policy: PolicyChange; to: string; rename: number; number: number; toNumber: number; setCappedDocuments: boolean }
 export interface BalanceInfo { balance: number; proposals: Array<ProposalInfo> }
@@ -230,7 +230,7 @@ export interface WriteResult { error: ErrorMessage | null; version: bigint; time
 export interface WriteWhere { query: FindRequest; delete: boolean; upsertId: string | Uint8Array; return: number; batched: boolean }
 
 export const layouts: Record<string, Field[]> = {
-  AggregatePage: [{ name: "results", type: "bytes" }, { name: "time", type: "uint64" }, { name: "stages", type: "StageRun", list: true }, { name: "missing", type: "string", list: true, optional: true }],
+  AggregatePage: [{ name: "results", type: "bytes" }, { name: "time", type: "uint64" }, { name: "stages", type: "StageRun", list: true }, { name: "missing", type: "string", list: true, optional: true }, { name: "views", type: "bytes", optional: true }],
   AggregateRequest: [{ name: "collection", type: "string" }, { name: "pipeline", type: "bytes" }, { name: "let", type: "bytes" }, { name: "collation", type: "bytes" }, { name: "foreign", type: "bool" }, { name: "atTime", type: "uint64" }, { name: "explain", type: "bool" }, { name: "job", type: "string" }, { name: "maxCost", type: "uint64", optional: true }, { name: "planOnly", type: "bool", optional: true }],
   AlterRequest: [{ name: "name", type: "string" }, { name: "action", type: "uint8" }, { name: "requestId", type: "RequestID" }, { name: "options", type: "CollectionOptions" }, { name: "setRetention", type: "bool" }, { name: "setVersions", type: "bool" }, { name: "index", type: "IndexInfo" }, { name: "view", type: "View" }, { name: "policy", type: "PolicyChange", optional: true }, { name: "to", type: "string", optional: true }, { name: "rename", type: "uint8", optional: true }, { name: "number", type: "uint32", optional: true }, { name: "toNumber", type: "uint32", optional: true }, { name: "setCappedDocuments", type: "bool", optional: true }],
   BalanceInfo: [{ name: "balance", type: "uint32" }, { name: "proposals", type: "ProposalInfo", list: true }],

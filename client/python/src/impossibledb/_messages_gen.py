@@ -137,6 +137,7 @@ class AggregatePage:
     time: int = 0
     stages: list[StageRun] = dataclasses.field(default_factory=list)
     missing: list[str] = dataclasses.field(default_factory=list)
+    views: bytes = b""
 
 
 @dataclasses.dataclass(slots=True)
@@ -1294,7 +1295,7 @@ WANT_PARTS = 5
 # The types of each message's fields. A prefix marks a list ([]) or a nullable message (*), and ? an optional field.
 LAYOUTS: dict[type[Any], str] = {
     AccessState: "[]User []Credentials []Role []Provider []Revocation? []DirectoryEntry?",
-    AggregatePage: "bytes uint64 []StageRun []string?",
+    AggregatePage: "bytes uint64 []StageRun []string? bytes?",
     AggregateRequest: "string bytes bytes bytes bool uint64 bool string uint64? bool?",
     AlterRequest: "string uint8 RequestID CollectionOptions bool bool IndexInfo View PolicyChange? string? uint8? uint32? uint32? bool?",
     BalanceInfo: "uint32 []ProposalInfo",

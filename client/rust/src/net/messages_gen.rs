@@ -34,7 +34,7 @@ pub const CALL: u8 = 138;
 pub const SESSION_AGGREGATE: u8 = 139;
 
 messages! {
-    AggregatePage { results: Box<[u8]>, time: u64, stages: Vec<StageRun> } [missing: Vec<String>]
+    AggregatePage { results: Box<[u8]>, time: u64, stages: Vec<StageRun> } [missing: Vec<String>, views: Box<[u8]>]
     AggregateRequest { collection: String, pipeline: Box<[u8]>, r#let: Box<[u8]>, collation: Box<[u8]>, foreign: bool, at_time: u64, explain: bool, job: String } [max_cost: u64, plan_only: bool]
     AlterRequest { name: String, action: u8, request_id: RequestID, options: CollectionOptions, set_retention: bool, set_versions: bool, index: IndexInfo, view: View } [policy: PolicyChange, to: String, rename: u8, number: u32, to_number: u32, set_capped_documents: bool]
     BalanceInfo { balance: u32, proposals: Vec<ProposalInfo> } []
