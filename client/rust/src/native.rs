@@ -1,7 +1,7 @@
 //! Stores fields of `chrono` and `uuid` as dates and UUIDs: `#[serde(with = "impossibledb::native")]`.
 //!
-//! Without the attribute they are strings and bytes, which a filter with a date or a UUID does not match. With it,
-//! those forms can still be read.
+//! Without the attribute they are strings and bytes, which a filter with a date or a UUID does not match. A field
+//! reads all these forms, with or without it.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 

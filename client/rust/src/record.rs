@@ -26,6 +26,13 @@ impl From<DateTime> for Timestamp {
     }
 }
 
+/// The date, as a filter compares it with `_createdAt` or `_updatedAt`.
+impl From<Timestamp> for Value {
+    fn from(timestamp: Timestamp) -> Self {
+        timestamp.date().into()
+    }
+}
+
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)

@@ -60,6 +60,7 @@ async fn features() {
         tokio::spawn(typed_documents(client.clone())),
         tokio::spawn(flattened_structs(client.clone())),
         tokio::spawn(chrono_and_uuid(client.clone())),
+        tokio::spawn(plain_chrono_and_uuid(client.clone())),
         tokio::spawn(many_documents(client.clone())),
         tokio::spawn(catalog(client.clone())),
         tokio::spawn(read_levels(client.clone())),
@@ -433,14 +434,48 @@ async fn chrono_and_uuid(client: Client) -> Result<()> {
     let plain = doc! { "owners": [id.as_bytes().to_vec()], "at": now.to_rfc3339(), "views": 5 };
     client.collection("native").put("plain", &plain).await?;
     assert_eq!(items.get("plain").await?.unwrap().body, item);
+    Ok(())
+}
 
-    #[derive(Debug, Deserialize)]
-    struct Text {
-        #[serde(rename = "at")]
-        _at: String,
+async fn plain_chrono_and_uuid(client: Client) -> Result<()> {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Inner {
+        seen: Vec<chrono::DateTime<chrono::Utc>>,
+        parent: Option<uuid::Uuid>,
     }
-    let error = client.collection::<Text>("native").get(id).await.unwrap_err();
-    assert!(error.to_string().contains("impossibledb::native"), "{error}");
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Item {
+        at: chrono::DateTime<chrono::Utc>,
+        owner: uuid::Uuid,
+        #[serde(flatten)]
+        inner: Inner,
+        #[serde(flatten)]
+        rest: Document,
+    }
+    let (id, now) = (uuid::Uuid::from_u128(7), DateTime::now().0);
+    let rest = doc! { "date": now, "text": DateTime(now).to_string(), "uuid": id, "long": Long(5) };
+    let item = Item { at: now, owner: id, inner: Inner { seen: vec![now], parent: Some(id) }, rest };
+    let items = client.collection("plain");
+    items.put("a", &item).await?;
+    assert_eq!(items.get("a").await?.unwrap().body, item);
+
+    // Other SDKs store dates and UUIDs, and Go stores a UUID as a string by default.
+    for id in [Value::from(id), id.to_string().into()] {
+        let mut stored = doc! { "at": now, "owner": &id, "seen": [now], "parent": &id };
+        stored.extend(item.rest.clone());
+        client.collection("plain").put("a", &stored).await?;
+        assert_eq!(items.get("a").await?.unwrap().body, item);
+    }
+
+    #[derive(Deserialize)]
+    struct Dated {
+        #[serde(rename = "_createdAt")]
+        created: chrono::DateTime<chrono::Utc>,
+        #[serde(flatten)]
+        inner: Inner,
+    }
+    let dated = client.collection::<Dated>("plain").get("a").await?.unwrap();
+    assert_eq!((dated.created, &dated.inner), (dated.created_at.date().0, &item.inner));
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! The values of documents, and their canonical MessagePack encoding.
 
 pub(crate) mod id;
+mod plain;
 mod scalars;
 mod serialize;
 

@@ -5,6 +5,7 @@ use std::{cell::Cell, fmt};
 use serde::de::{self, DeserializeOwned, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::plain;
 use crate::{Code, Document, Error, Result, Value};
 
 /// Above the servers' limit of 100 levels, and low enough for the stack of a task.
@@ -16,18 +17,31 @@ thread_local! {
 }
 
 pub(crate) fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    let is_mismatch = |result: &Result<T>, found: &str| {
+        result.as_ref().is_err_and(|error| error.status.message.starts_with(&format!("invalid type: {found}")))
+    };
+    let mut result = decode(bytes, false);
+    if is_mismatch(&result, "newtype struct") {
+        result = plain::with_plain_forms(bytes, |bytes| decode(bytes, false)).unwrap_or(result);
+    }
+    // A `uuid::Uuid` accepts a string only from a human-readable format.
+    if is_mismatch(&result, "string") {
+        result = plain::with_plain_forms(bytes, |bytes| decode(bytes, true)).unwrap_or(result);
+    }
+    result
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8], human_readable: bool) -> Result<T> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
     deserializer.set_max_depth(MAX_DEPTH);
     let outer = DECODING.replace(true);
-    let result = T::deserialize(&mut deserializer);
+    let result = if human_readable {
+        T::deserialize(&mut deserializer.with_human_readable())
+    } else {
+        T::deserialize(&mut deserializer)
+    };
     DECODING.set(outer);
-    result.map_err(|error| {
-        let mut message = error.to_string();
-        if message.starts_with("invalid type: newtype struct") {
-            message += r#" (a field of chrono or uuid needs #[serde(with = "impossibledb::native")])"#;
-        }
-        Error::new(Code::BAD_DOCUMENT, message)
-    })
+    result.map_err(|error| Error::new(Code::BAD_DOCUMENT, error))
 }
 
 /// The encoding that `rmp_serde` writes is not canonical, so a document passes through [`Value`].
@@ -96,6 +110,14 @@ impl<'de> Visitor<'de> for ValueVisitor {
     }
 
     visit!(visit_bool(bool), visit_i16(i16), visit_i32(i32), visit_f64(f64), visit_str(&str), visit_bytes(&[u8]));
+
+    fn visit_borrowed_str<E: de::Error>(self, text: &'de str) -> Result<Value, E> {
+        Ok(plain::original(text.as_bytes()).unwrap_or_else(|| text.into()))
+    }
+
+    fn visit_borrowed_bytes<E: de::Error>(self, bytes: &'de [u8]) -> Result<Value, E> {
+        Ok(plain::original(bytes).unwrap_or_else(|| bytes.into()))
+    }
 
     fn visit_i8<E: de::Error>(self, n: i8) -> Result<Value, E> {
         Ok(Value::Int(n.into()))
