@@ -211,7 +211,7 @@ func (x *eraser) listEntries(entries map[string]bool, e *Erasure, row *mvcc.Row)
 		return 0
 	}
 	for _, index := range set.list {
-		index.KeysOfVersion(&x.room.now, e.ID, row.Body, row.Created)
+		index.KeysOfVersion(&x.room.now, e.ID, row.Body, timesOf(row))
 		for _, key := range x.room.now.List() {
 			entry := mvcc.AppendEntry(nil, x.m.group, index.id, key, e.Partition, e.ID)
 			entries[string(entry)], size = true, size+len(entry)

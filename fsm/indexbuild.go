@@ -59,7 +59,7 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 			if why := x.Misfit(id, row.Body); why != "" {
 				next.noteMisfit(id, why)
 			}
-			x.KeysOfVersion(keys, id, row.Body, row.Created)
+			x.KeysOfVersion(keys, id, row.Body, timesOf(&row))
 			next.traits |= keys.Traits
 			if a.level() >= placement.Level3 { // a small document may have a megabyte of entries
 				for i, key := range keys.List() {

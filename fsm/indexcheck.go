@@ -22,7 +22,7 @@ func (r *run) indexFaults(p placement.PartitionID, k *mvcc.DocumentKey, row *mvc
 		if !x.covers(doc) {
 			continue
 		}
-		x.KeysOfVersion(&r.keys, k.ID, row.Body, row.Created)
+		x.KeysOfVersion(&r.keys, k.ID, row.Body, index.Times{Created: row.Created, Updated: k.Time})
 		for i, key := range r.keys.List() {
 			has, stored, err := r.get.HasEntry(mvcc.AppendEntry(nil, r.m.group, x.id, key, p, k.ID))
 			if err != nil {
@@ -74,7 +74,7 @@ func (r *run) compareEntry(c placement.CollectionID, x *groupIndex, e *mvcc.Entr
 	if err != nil {
 		return err
 	}
-	x.KeysOfVersion(&r.keys, e.ID(), row.Body, row.Created)
+	x.KeysOfVersion(&r.keys, e.ID(), row.Body, timesOf(&row))
 	if !found || !slices.ContainsFunc(r.keys.List(), func(key []byte) bool { return bytes.Equal(key, e.Key) }) {
 		r.fault(e.Partition, c, e.ID(), "the index %s has the document under the key %x, which it has not", x.Spec().Name, e.Key)
 	}
@@ -116,7 +116,7 @@ func (r *run) surplusEntries(part indexPart, entries int) error {
 	start, end := mvcc.CollectionSpan(r.m.group, part.partition, c)
 	err := r.scan.EachNewest(start, end, func(doc []byte, id string, row mvcc.Row) (bool, error) {
 		if x.covers(doc) {
-			x.KeysOfVersion(&r.keys, id, row.Body, row.Created)
+			x.KeysOfVersion(&r.keys, id, row.Body, timesOf(&row))
 			entries -= len(r.keys.List())
 		}
 		return true, r.took(rowCharge + len(row.Body))

@@ -71,7 +71,11 @@ func (w *workload) indexes(r *replica) (c Command, ok bool) {
 	case 0:
 		w.sets++
 		set := &SetIndexes{Collection: placement.CollectionID(1 + w.rng.IntN(3)), At: w.sets - uint64(w.rng.IntN(2))}
-		for i, spec := range workIndexes {
+		specs := workIndexes
+		if w.timed {
+			specs = timeIndexes
+		}
+		for i, spec := range specs {
 			if w.rng.IntN(3) > 0 { // under its number, or a new one
 				set.Indexes = append(set.Indexes, IndexDefinition{ID: workIndexID(set.Collection, i, w.rng.IntN(2)), Spec: spec})
 			}
@@ -133,7 +137,7 @@ func (r *replica) keysByDocuments(c placement.CollectionID, x *groupIndex, at hl
 	defer s.Close()
 	var keys index.Keys
 	err := s.Iterate(0, "", false, func(d api.Document) bool {
-		x.KeysOf(&keys, d.ID, d.Body)
+		x.KeysOfVersion(&keys, d.ID, d.Body, index.Times{Created: hlc.Timestamp(d.CreatedAt), Updated: hlc.Timestamp(d.UpdatedAt)})
 		for i, key := range keys.List() {
 			all = append(all, fmt.Sprintf("%x %q stores %x", key, d.ID, keys.Payload(i)))
 		}

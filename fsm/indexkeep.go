@@ -14,6 +14,10 @@ import (
 // keysRoom is memory for the keys of two versions of a document.
 type keysRoom struct{ old, now index.Keys }
 
+func timesOf(row *mvcc.Row) index.Times {
+	return index.Times{Created: row.Created, Updated: row.Updated}
+}
+
 // keepIndexes writes what a new version of the document at a.key changes in the
 // collection's indexes: an entry for each key that it has and the version before had not,
 // and the end of each that it has no more. Both are of the version's own time, so that an
@@ -35,8 +39,8 @@ func (a *applier) keepIndexes(set *indexSet, k countKey, id string, next *mvcc.R
 		if a.level() >= placement.Level5 && x.Unchanged(old, next.Body) {
 			continue
 		}
-		x.KeysOfVersion(&a.room.old, id, old, was.created)
-		x.KeysOfVersion(&a.room.now, id, next.Body, next.Created)
+		x.KeysOfVersion(&a.room.old, id, old, was.times)
+		x.KeysOfVersion(&a.room.now, id, next.Body, timesOf(next))
 		if was.late {
 			lower(a.late, x.id, next.Updated)
 		}

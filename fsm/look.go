@@ -15,7 +15,6 @@ import (
 	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
-	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // A read in two looks. The first look reads at any replica, without waiting, and notes what
@@ -57,6 +56,13 @@ type seenIndex struct {
 
 func (s *Seen) has(key string) bool {
 	return slices.ContainsFunc(s.spans, func(p keySpan) bool { return p.has(key) })
+}
+
+// overlaps reports whether any part of a range of an index was read.
+func (s *Seen) overlaps(id placement.IndexID, keys *index.Range) bool {
+	prefix := string(mvcc.AppendNumbered(nil, 0, mvcc.KindIndex, uint32(id))[groupBytes:])
+	start, end := prefix+string(keys.From), prefix+string(keys.To)
+	return slices.ContainsFunc(s.spans, func(p keySpan) bool { return p.start < end && start < p.end })
 }
 
 func (s *Seen) addSpan(start, end []byte) {
@@ -338,26 +344,33 @@ func (l *touching) any(h *held) (bool, error) {
 		}
 		// The entries of the version that it will write, and of the one that it replaces. If
 		// that was replaced already, the change is listed.
-		if l.entries(h.partition, n.ID, n.Body, n.Created) {
+		next := func(x *groupIndex) *index.Range {
+			return x.PendingKeys(&l.keys, n.ID, n.Body, pendingTimes(n, h.rec.At))
+		}
+		if l.entries(h.partition, n.ID, next) {
 			return true, nil
 		}
 		old, _, err := l.newest(h.partition, n.Collection, n.ID)
-		if err != nil || l.entries(h.partition, n.ID, old.Body, old.Created) {
+		replaced := func(x *groupIndex) *index.Range {
+			x.KeysOfVersion(&l.keys, n.ID, old.Body, timesOf(&old))
+			return nil
+		}
+		if err != nil || l.entries(h.partition, n.ID, replaced) {
 			return err == nil, err
 		}
 	}
 	return false, nil
 }
 
-// entries says whether a version has an entry where an index was searched.
-func (l *touching) entries(p placement.PartitionID, id string, body []byte, created hlc.Timestamp) bool {
+// entries says whether a version has an entry where an index was searched. derive fills l.keys as PendingKeys does.
+func (l *touching) entries(p placement.PartitionID, id string, derive func(*groupIndex) *index.Range) bool {
 	for _, s := range l.seen.indexes {
 		x := l.set.find(s.id)
 		if x == nil {
 			return true // Unchanged refuses it
 		}
-		x.KeysOfVersion(&l.keys, id, body, created)
-		if l.keys.Traits&^s.traits != 0 {
+		open := derive(x)
+		if l.keys.Traits&^s.traits != 0 || open != nil && l.seen.overlaps(s.id, open) {
 			return true
 		}
 		for _, key := range l.keys.List() {

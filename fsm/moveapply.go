@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/placement"
@@ -249,7 +250,7 @@ func (a *applier) storeRows(p placement.PartitionID, rows []byte) (newest hlc.Ti
 				before.Body = bytes.Clone(before.Body)
 			}
 			a.key = append(a.key[:0], doc...)
-			was := prior{live: before.Version != 0 && !before.Deleted, body: before.Body, created: before.Created}
+			was := prior{live: before.Version != 0 && !before.Deleted, body: before.Body, times: timesOf(&before)}
 			if err := a.keepIndexes(set, countKey{p, k.Collection}, k.ID, &next, &was); err != nil {
 				return err
 			}
@@ -661,7 +662,7 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 		}
 		size += len(row.Body)
 		for _, x := range set.list {
-			x.KeysOfVersion(keys, k.ID, row.Body, row.Created)
+			x.KeysOfVersion(keys, k.ID, row.Body, index.Times{Created: row.Created, Updated: v.Time})
 			for _, key := range keys.List() {
 				from := mvcc.AppendEntry(nil, a.m.group, x.id, key, p, k.ID)
 				if _, again := done[string(from)]; again {

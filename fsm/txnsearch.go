@@ -20,8 +20,23 @@ import (
 
 // keyedIn says whether a version of a document has a key in the range, or may have been left out
 // by the plan that has searched it.
-func keyedIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body doc.Raw, created hlc.Timestamp) bool {
-	x.KeysOfVersion(keys, id, body, created)
+func keyedIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body doc.Raw, times index.Times) bool {
+	x.KeysOfVersion(keys, id, body, times)
+	return anyKeyIn(r, keys)
+}
+
+// pendingIn is keyedIn for a version that is not committed yet, at any timestamp that it can get.
+func pendingIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body doc.Raw, times index.Pending) bool {
+	open := x.PendingKeys(keys, id, body, times)
+	return anyKeyIn(r, keys) || open != nil && string(open.From) < r.To && r.From < string(open.To)
+}
+
+// pendingTimes describes the version of an intent that commits at or after a timestamp.
+func pendingTimes(n *txn.Intent, earliest hlc.Timestamp) index.Pending {
+	return index.Pending{Created: n.Created, Earliest: earliest - min(earliest, hlc.Timestamp(n.Lead))}
+}
+
+func anyKeyIn(r *txn.Range, keys *index.Keys) bool {
 	return keys.Traits&^index.Traits(r.Traits) != 0 ||
 		slices.ContainsFunc(keys.List(), func(key []byte) bool { return string(key) >= r.From && string(key) < r.To })
 }
@@ -107,11 +122,11 @@ func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, str
 			if n.Collection != r.Collection || n.Nothing {
 				continue
 			}
-			if keyedIn(x, r, &a.room.now, n.ID, n.Body, n.Created) {
+			if pendingIn(x, r, &a.room.now, n.ID, n.Body, pendingTimes(n, h.rec.At)) {
 				return h, n.ID, nil
 			}
 			old, err := a.storedRow(h.partition, n.Collection, n.ID)
-			if err != nil || keyedIn(x, r, &a.room.old, n.ID, old.Body, old.Created) {
+			if err != nil || keyedIn(x, r, &a.room.old, n.ID, old.Body, timesOf(&old)) {
 				return h, n.ID, err
 			}
 		}
@@ -128,16 +143,12 @@ func (a *applier) storedRow(p placement.PartitionID, c placement.CollectionID, i
 }
 
 // searcher is another transaction that is prepared and has searched where a write would change the
-// keys of the document at a.key. stays: the document keeps its creation timestamp.
-func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next doc.Raw, stays bool, self txn.ID) (*held, error) {
+// keys of the document at a.key.
+func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next doc.Raw, times index.Pending, self txn.ID) (*held, error) {
 	if mutant.On(mutant.SearchesUnlocked) {
 		return nil, nil
 	}
 	var old doc.Raw
-	var created hlc.Timestamp
-	if stays {
-		created = was.created
-	}
 	looked := false
 	for _, h := range a.m.held.ranged {
 		for i := 0; h.id != self && i < len(h.rec.Ranges); i++ {
@@ -160,7 +171,7 @@ func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next
 				}
 				looked = true
 			}
-			if keyedIn(x, r, &a.room.old, id, old, was.created) || keyedIn(x, r, &a.room.now, id, next, created) {
+			if keyedIn(x, r, &a.room.old, id, old, was.times) || pendingIn(x, r, &a.room.now, id, next, times) {
 				return h, nil
 			}
 		}
@@ -177,7 +188,11 @@ func (a *applier) searcherOf(p placement.PartitionID, n *txn.Intent, self txn.ID
 	if err != nil {
 		return nil, err
 	}
-	return a.searcher(n.Collection, n.ID, &prior{live: len(old.Body) > 0, body: old.Body, created: old.Created}, n.Body, n.Created != 0, self)
+	times := pendingTimes(n, a.meta.clock)
+	if n.Created != 0 && a.level() < placement.Level5 { // these levels ignore a restored creation timestamp
+		times.Created = old.Created
+	}
+	return a.searcher(n.Collection, n.ID, &prior{live: len(old.Body) > 0, body: old.Body, times: timesOf(&old)}, n.Body, times, self)
 }
 
 // heldRefusal refuses a single write until the transaction that holds the part has ended.

@@ -409,7 +409,10 @@ func (a *applier) realise(p placement.PartitionID, by audit.By, intents []txn.In
 		if n.Event {
 			next.Body = api.StampEvent(next.Body, uint64(c))
 		}
-		was := prior{found: found, live: found && !current.Deleted, size: size, created: current.Created, pending: before, inBatch: inBatch, late: c < a.meta.clock, txn: true, by: by}
+		was := prior{
+			found: found, live: found && !current.Deleted, size: size, times: timesOf(&current),
+			pending: before, inBatch: inBatch, late: c < a.meta.clock, txn: true, by: by,
+		}
 		if err := a.install(countKey{p, n.Collection}, n.ID, &next, was); err != nil {
 			return err
 		}

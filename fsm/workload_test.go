@@ -20,6 +20,8 @@ import (
 // everything: conflicts, retries, late retries, restores, horizons, garbage,
 // drops, commands of the wrong partition or epoch.
 type workload struct {
+	timed bool // milliseconds pass, and there are indexes with times
+
 	t     testing.TB
 	rng   *rand.Rand
 	index uint64
@@ -147,6 +149,9 @@ func (w *workload) entry(r *replica) Entry {
 		return mustEntry(w.t, 1, Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{0, 1, 2}}})
 	}
 	w.now += hlc.Timestamp(w.rng.IntN(4))
+	if w.timed && w.rng.IntN(16) == 0 {
+		w.now += hlc.FromMillis(1)
+	}
 	w.forms = r.Level() >= placement.Level2
 	switch w.rng.IntN(40) {
 	case 0:

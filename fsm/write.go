@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/fsm/update"
@@ -259,11 +260,17 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 		a.makes(len(next.Body))
 	}
 
-	was := prior{found: found, live: live, size: size, created: current.Created, pending: before, inBatch: inBatch, by: w.By}
+	was := prior{found: found, live: live, size: size, times: timesOf(&current), pending: before, inBatch: inBatch, by: w.By}
 	if item.Op != api.OpRestore { // which has read other versions since
 		was.body = current.Body
 	}
-	if h, err := a.searcher(w.Collection, w.Item.ID, &was, next.Body, live && item.RestoreCreatedAt == 0, txn.ID{}); h != nil || err != nil {
+	times := index.Pending{Earliest: ts}
+	if item.RestoreCreatedAt != 0 {
+		times.Earliest = min(hlc.Timestamp(item.RestoreCreatedAt), ts)
+	} else if live {
+		times.Created = current.Created
+	}
+	if h, err := a.searcher(w.Collection, w.Item.ID, &was, next.Body, times, txn.ID{}); h != nil || err != nil {
 		return heldRefusal(h), err
 	}
 
@@ -310,7 +317,7 @@ func oversize(body []byte, limit int) *refusal {
 type prior struct {
 	found, live bool
 	size        int // of the body
-	created     hlc.Timestamp
+	times       index.Times
 	pending     pending
 	inBatch     bool
 	late        bool // the new version is older than the clock

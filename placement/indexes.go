@@ -586,7 +586,7 @@ func (c *CreateIndex) fields(f *codec) {
 
 func (c *CreateIndex) traits() traits {
 	level := levelIf(c.Spec.Version >= index.Version2 || c.Definition != nil || c.Replace, Level4)
-	if c.Spec.IsSearch() && c.Spec.Version >= index.Version3 {
+	if (c.Spec.IsSearch() || index.HasTimes(&c.Spec)) && c.Spec.Version >= index.Version3 {
 		level = Level5
 	}
 	return traits{

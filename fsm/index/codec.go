@@ -72,7 +72,7 @@ func flag(on bool, bit byte) byte {
 func ReadSpec(r *field.Reader) api.IndexSpec {
 	if len(r.B) > 0 && r.B[0] == Version3 {
 		ahead := *r
-		if s := readSpec(&ahead, Version3); ahead.Err() == nil && s.IsSearch() {
+		if s := readSpec(&ahead, Version3); ahead.Err() == nil && Latest(&s) == Version3 {
 			*r = ahead
 			return s
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -36,6 +37,7 @@ type Index struct {
 	rest    *Index           // of a global index: all documents by its other fields; nil: it has none
 	stored  Part             // nil: entries store nothing
 	reads   []string         // of a Reader; nil: it may read any field
+	timed   []string         // of an index with times: the top-level fields that it reads; otherwise nil
 	byID    bool             // a field or the filter reads _id
 	// exact: the keys are those that a unique index compares. Otherwise a document may have more, so
 	// that queries find it.
@@ -63,14 +65,20 @@ func New(spec *api.IndexSpec) (*Index, error) {
 			size = len(f.Path)
 			break
 		}
-		if err := x.checkField(f.Path); err != nil && !(f.Path == everything && x.Configured()) && !x.IsOrder() {
+		field := newPath(f.Path)
+		if IsTime(f.Path) && spec.Version >= Version3 {
+			if err := x.checkTime(f); err != nil {
+				return nil, err
+			}
+			field = newPath(timePrefix + f.Path)
+		} else if err := x.checkField(f.Path); err != nil && !(f.Path == everything && x.Configured()) && !x.IsOrder() {
 			return nil, err
 		}
 		if slices.ContainsFunc(spec.Fields[:i], func(o api.IndexField) bool { return o.Path == f.Path }) {
 			return nil, fmt.Errorf("the field %.40q is there twice", f.Path)
 		}
 		size, x.byID = size+len(f.Path), x.byID || f.Path == everything
-		x.fields = append(x.fields, newPath(f.Path))
+		x.fields = append(x.fields, field)
 	}
 	if size > api.MaxIndexPathsBytes {
 		return nil, fmt.Errorf("the fields' names have %d bytes together, at most %d are possible", size, api.MaxIndexPathsBytes)
@@ -89,6 +97,9 @@ func New(spec *api.IndexSpec) (*Index, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", partialForm, err)
 		}
+	}
+	if HasTimes(spec) {
+		x.timed = topLevel(x.Names())
 	}
 	if spec.Global {
 		x.first, x.rest = x.byFirst(), x.byRest()
@@ -138,15 +149,18 @@ type Keys struct {
 	list  [][]byte
 	part  []byte // memory of Stored
 	whole []byte // memory of the body with its _id
+	timed []byte // memory of the body with its times
 	added []added
 	exact bool
+
+	created, updated time.Time // of the document, for an index with times
 }
 
 // List is the keys. It is valid until the next call of KeysOf.
 func (k *Keys) List() [][]byte { return k.list }
 
 // KeysOf finds a document's keys, and what its entries store. An empty body is no document,
-// and has none.
+// and has none. An index with times needs KeysOfVersion.
 func (x *Index) KeysOf(k *Keys, id string, body doc.Raw) {
 	x.keysOf(k, id, body)
 	x.storeOf(k, body)
@@ -161,6 +175,10 @@ func (x *Index) keysOf(k *Keys, id string, body doc.Raw) {
 	if x.byID {
 		k.whole = doc.AppendForeign(k.whole[:0], id, body)
 		body = k.whole
+	}
+	if x.timed != nil {
+		k.timed = x.appendWithTimes(k.timed[:0], body, k.created, k.updated)
+		body = k.timed
 	}
 	if x.holds(&x.partial, body) {
 		x.kind.Keys(x, k, body)

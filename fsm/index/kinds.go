@@ -294,6 +294,9 @@ func (w *wildcard) leads(path string) bool {
 // Covers says whether an index by all paths finds documents by a comparison at this path. A
 // number in a path may be an array's place, and arrays are in the index without their places.
 func (x *Index) Covers(path string) bool {
+	if IsTime(path) {
+		return false
+	}
 	if path = BodyPath(path); x.wild == nil || path == "" || !x.wild.has(path) || within(path, doc.FieldID) {
 		return false
 	}

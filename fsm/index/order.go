@@ -25,14 +25,17 @@ func AppendOrderKey(dst []byte, created hlc.Timestamp) []byte {
 	return doc.AppendOrderedKey(dst, doc.AppendInt(space[:0], int64(created)))
 }
 
-// KeysOfVersion is KeysOf for a stored document, which has a creation timestamp.
-func (x *Index) KeysOfVersion(k *Keys, id string, body doc.Raw, created hlc.Timestamp) {
+// KeysOfVersion is KeysOf for a stored document, which has timestamps.
+func (x *Index) KeysOfVersion(k *Keys, id string, body doc.Raw, t Times) {
+	if x.timed != nil {
+		k.created, k.updated = t.Created.Time(), t.Updated.Time()
+	}
 	if !x.IsOrder() {
 		x.KeysOf(k, id, body)
 		return
 	}
 	if x.keysOf(k, id, nil); len(body) > 0 {
-		k.buf = AppendOrderKey(k.buf, created)
+		k.buf = AppendOrderKey(k.buf, t.Created)
 		k.list = append(k.list, k.buf)
 	}
 }

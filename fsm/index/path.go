@@ -39,6 +39,8 @@ func CheckPath(text string) error {
 		return fmt.Errorf("the field %.40q begins with '$'", text)
 	case first == doc.FieldID:
 		return fmt.Errorf("the field %.40q is found by its value without an index (leave it out)", text)
+	case IsTime(text):
+		return fmt.Errorf("%s is a system field, which only the key of an ordinary index can have", text)
 	case isMetadata(first):
 		return fmt.Errorf("the field %.40q is the database's, and there is no index by it", text)
 	}

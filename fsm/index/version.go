@@ -18,8 +18,8 @@ const (
 	// partial filter as a query does, has the current collation keys, and accepts more
 	// definitions.
 	Version2 = 2
-	// Version3 is only of search and vector indexes, and needs cluster level 5. It has decimals and long vowels,
-	// and takes an empty vector for a missing one.
+	// Version3 is only of search and vector indexes and of those with times, and needs cluster level 5. It has
+	// decimals and long vowels, and takes an empty vector for a missing one.
 	Version3 = 3
 	// Version is the latest one of all other indexes.
 	Version = Version2
@@ -27,7 +27,7 @@ const (
 
 // Latest is the latest version of an index's kind.
 func Latest(spec *api.IndexSpec) uint32 {
-	if spec.IsSearch() {
+	if spec.IsSearch() || HasTimes(spec) {
 		return Version3
 	}
 	return Version

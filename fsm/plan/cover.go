@@ -87,6 +87,9 @@ func (q *Question) cover(x *Index) *Cover {
 	slices.Sort(all)
 	all = slices.Compact(all)
 	for i, path := range all {
+		if index.IsTime(path) { // a body has no system fields, and its own field of this name is not the index's
+			return nil
+		}
 		field := x.field(path)
 		if field < 0 || index.BodyPath(path) != path || slices.ContainsFunc(all[:i], func(o string) bool { return strings.HasPrefix(path, o+".") }) {
 			return nil

@@ -55,7 +55,7 @@ func (r *reckoning) skipsElements(w *Walk) bool {
 		return false
 	}
 	path, ok := r.Values.Path()
-	isPlain := index.BodyPath(path) == path && !slices.ContainsFunc(strings.Split(path, "."), isPosition)
+	isPlain := index.BodyPath(path) == path && !index.IsTime(path) && !slices.ContainsFunc(strings.Split(path, "."), isPosition)
 	return ok && isPlain && x.field(path) == 0
 }
 

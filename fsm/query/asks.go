@@ -69,6 +69,9 @@ var askKinds = map[op]AskKind{
 }
 
 func (n *node) ask() (ask Ask, whole bool) {
+	if n.dated { // the times of a stored document are dates
+		return n.kids[0].ask()
+	}
 	switch n.op {
 	case opExpr:
 		if len(n.implied) > 0 {
@@ -186,10 +189,10 @@ func (p *path) indexedBelow(prefix string) (text string, ok bool) {
 }
 
 // indexed is the path as the definition of an index has it, where a document's own _version is
-// $_version. ok is false for metadata, which no index has.
+// $_version. ok is false for metadata that no index has.
 func (p *path) indexed() (text string, ok bool) {
 	if p.kept != keptNothing {
-		return p.text, p.kept == keptID
+		return p.text, p.kept == keptID || p.isTime()
 	}
 	switch name := p.names[0]; {
 	case name == doc.FieldVersion || name == doc.FieldCreatedAt || name == doc.FieldUpdatedAt:

@@ -63,6 +63,7 @@ type node struct {
 	kids []*node
 	// placed: an $or that says which element of an array matched.
 	placed bool
+	dated  bool    // an $or that withDates has made
 	value  doc.Raw // what to compare with
 	class  uint8   // of value
 	list   *list   // $in
@@ -417,7 +418,7 @@ func (p *parser) comparison(at *place, where path, op op, name string, v doc.Raw
 		return nil, at.bad(codeBadValue, "%s takes no regular expression", name)
 	}
 	p.noteText(containsText(v))
-	return &node{op: op, path: where, value: p.collated(v), class: classOf(v)}, nil
+	return withDates(&node{op: op, path: where, value: p.collated(v), class: classOf(v)}, v), nil
 }
 
 func (p *parser) size(at *place, where path, v doc.Raw) (*node, error) {

@@ -85,7 +85,7 @@ func (p *parser) near(at *place, where path, operators doc.Raw) (*node, error) {
 		return nil, at.bad(codeNearNotAllowed, "%s sorts documents, and is not allowed here (use $geoWithin)", name)
 	}
 	var indexed bool
-	if g.Path, indexed = where.indexed(); !indexed {
+	if g.Path, indexed = where.indexed(); !indexed || where.isTime() {
 		return nil, at.bad(codeBadValue, "%s cannot have a geospatial index", where.text)
 	}
 	limits := operators

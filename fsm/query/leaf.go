@@ -21,6 +21,9 @@ func (p *parser) in(at *place, where path, name string, v doc.Raw) (*node, error
 		return nil, at.bad(codeBadValue, "the lists of the query have more than %d values", maxValues)
 	}
 	size := valueBytes * v.Len()
+	if where.isTime() { // a second list, with a date beside each value
+		size *= 4
+	}
 	if p.collator != nil {
 		size += collationGrowth * len(v)
 	}
@@ -52,7 +55,7 @@ func (p *parser) in(at *place, where path, name string, v doc.Raw) (*node, error
 	}
 	slices.SortFunc(l.values, doc.CompareOrdered)
 	l.values = slices.CompactFunc(l.values, doc.Raw.Equal)
-	return &node{op: opIn, path: where, list: l}, nil
+	return withDates(&node{op: opIn, path: where, list: l}, v), nil
 }
 
 func (l *list) has(m *matcher, v doc.Raw) bool {

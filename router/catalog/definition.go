@@ -90,6 +90,13 @@ func KeyFields(definition doc.Raw) (fields []api.IndexField) {
 	return fields
 }
 
+// IsListed reports whether listIndexes has an index. Search indexes have their own command, and MongoDB's
+// clients would take _createdAt and _updatedAt for fields of the document.
+func IsListed(spec *api.IndexSpec) bool {
+	hasTimes := spec.Version >= index.Version3 && index.HasTimes(spec) // an unbuilt index has the names of MongoDB's key
+	return !spec.IsSearch() && !hasTimes
+}
+
 // Defined reports whether x has a definition that describes it. A stored definition can outlive its
 // index, and another index can take the name.
 func Defined(x *api.IndexInfo) bool {

@@ -286,7 +286,7 @@ func CheckIndex(x api.IndexInfo, level placement.Level) (api.IndexInfo, error) {
 	if old.Spec.Version = index.Version1; x.Spec.Version == 0 && level < placement.Level4 && placement.CheckIndex(&old.Spec) == nil {
 		return old, nil
 	}
-	if level >= placement.Level5 {
+	if level >= placement.Level5 || index.HasTimes(&x.Spec) {
 		x.Spec.Version = cmp.Or(x.Spec.Version, index.Latest(&x.Spec))
 	}
 	x.Spec.Version = cmp.Or(x.Spec.Version, index.Version)

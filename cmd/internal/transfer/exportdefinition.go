@@ -85,7 +85,7 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, d *api.Descr
 		case x.Failed != "":
 			e.report("%s: index %s is skipped because its build failed", collection, x.Spec.Name)
 		case x.Spec.Name == api.CollatedIDIndex && x.Spec.Collation != nil: // the default collation creates it
-		case x.Spec.IsSearch(): // MongoDB's tools know no search indexes
+		case !catalog.IsListed(&x.Spec): // MongoDB's tools do not know it
 			file.Native = append(file.Native, nativeIndexOf(client.IndexOf(x)))
 		default:
 			index := catalog.Definition(&x)

@@ -64,7 +64,7 @@ func (s *shapeEntry) observe(f *findExecution, found uint64, needsIndex bool) {
 		return
 	}
 	s.sampled = call.Time
-	s.Usage.Refine(shapes.PatternsOf(q, &f.query))
+	s.Usage.Refine(shapes.PatternsOf(q, &f.query, f.view.Level >= placement.Level5))
 	if q.Rank != nil || len(q.Filter)+len(q.Sort)+len(q.Fields)+len(q.Group)+len(q.Let)+len(q.Collation) > maxSampleBytes {
 		return
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 )
@@ -34,13 +35,17 @@ type Pattern struct {
 	Reads []string `json:",omitempty"`
 }
 
-// PatternsOf analyzes a query. It returns nil if no ordered index can help.
-func PatternsOf(req *api.FindRequest, q *scan.Query) []Pattern {
+// PatternsOf analyzes a query. It returns nil if no ordered index can help. withTimes says that the cluster can
+// index _createdAt and _updatedAt.
+func PatternsOf(req *api.FindRequest, q *scan.Query, withTimes bool) []Pattern {
 	if q.Rank != nil || req.Hint != "" || len(req.Collation) > api.MaxPartialBytes {
 		return nil
 	}
 	filter := q.Planned()
 	ask, _ := filter.AskCollated()
+	if !withTimes {
+		dropTimes(&ask)
+	}
 	p := Pattern{Limited: req.Limit > 0, Reads: readsOf(req, q)}
 	if filter.Order() != nil {
 		p.Collation = bytes.Clone(req.Collation)
@@ -54,7 +59,7 @@ func PatternsOf(req *api.FindRequest, q *scan.Query) []Pattern {
 	if q.Sort != nil {
 		fields, _ := q.Sort.FieldsIn(filter.Order())
 		for _, f := range fields[:min(len(fields), maxFields)] {
-			if !indexable(f.Path) {
+			if !indexable(f.Path) || !withTimes && index.IsTime(f.Path) {
 				break
 			}
 			p.Sort = append(p.Sort, api.IndexField{Path: strings.Clone(f.Path), Descending: f.Down})
@@ -64,6 +69,15 @@ func PatternsOf(req *api.FindRequest, q *scan.Query) []Pattern {
 		return nil
 	}
 	return []Pattern{p}
+}
+
+func dropTimes(a *query.Ask) {
+	if index.IsTime(a.Path) {
+		*a = query.Ask{}
+	}
+	for i := range a.Of {
+		dropTimes(&a.Of[i])
+	}
 }
 
 // patternsOfBranches returns nil unless every branch can use an index, because a union needs them all.

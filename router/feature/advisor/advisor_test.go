@@ -181,6 +181,7 @@ func TestProposals(t *testing.T) {
 	for name, c := range map[string]struct{ queries, want []string }{
 		"equality, sort, range": {[]string{`{"total":{"$gt":#},"shop":#}|{"created":-1}`}, []string{"create shop,-created,total"}},
 		"merged":                {[]string{`{"customer":"secret#","shop":#}`, `{"shop":#}`, `{"shop":#,"customer":"secret#"}|{"total":1}`}, []string{"create shop,customer,total"}},
+		"newest":                {[]string{`{"shop":#}|{"_updatedAt":-1}`}, []string{"create shop,-_updatedAt"}},
 		"partial":               {[]string{`{"shop":#,"open":true}`}, []string{`create shop {"open":true}`}},
 		"changing boolean":      {[]string{`{"open":true,"code":#}`, `{"open":false,"code":#}`}, []string{"create code,open"}},
 		"union":                 {[]string{`{"$or":[{"code":#},{"customer":"secret#"}]}`}, []string{"create code", "create customer"}},

@@ -116,14 +116,14 @@ func (a *Advisor) sampleChanges(ctx context.Context, c *placement.Collection, p 
 // costOf derives the entries of an index from the samples, as a replica would.
 func (p *profile) costOf(spec *api.IndexSpec) (c cost) {
 	versioned := *spec
-	versioned.Version = max(spec.Version, index.Version)
+	versioned.Version = index.Latest(spec)
 	x, err := index.New(&versioned)
 	if err != nil {
 		return c
 	}
 	var before, after index.Keys
 	for _, d := range p.sample {
-		x.KeysOf(&after, d.ID, d.Body)
+		x.KeysOfVersion(&after, d.ID, d.Body, index.Times{})
 		weight := p.docs / float64(len(p.sample))
 		for i, key := range after.List() {
 			c.bytes += weight * float64(len(key)+len(d.ID)+len(after.Payload(i))+entryOverhead)
@@ -131,8 +131,8 @@ func (p *profile) costOf(spec *api.IndexSpec) (c cost) {
 		c.build += weight * p.replicas * (scanCost + entryCost*float64(len(after.List())))
 	}
 	for _, w := range p.changes {
-		x.KeysOf(&before, w.id, w.before)
-		x.KeysOf(&after, w.id, w.after)
+		x.KeysOfVersion(&before, w.id, w.before, index.Times{})
+		x.KeysOfVersion(&after, w.id, w.after, index.Times{Updated: hlc.FromMillis(1)}) // every write changes _updatedAt
 		entries := float64(changedEntries(&before, &after))
 		c.entries += entries / p.period.Seconds()
 		c.micros += p.replicas * (keysCost + entryCost*entries) / p.period.Seconds()

@@ -110,7 +110,7 @@ func merge(needs []need, p *profile) (all []*proposal) {
 	}
 	all = slices.DeleteFunc(all, func(x *proposal) bool {
 		spec := x.spec
-		spec.Name, spec.Version = spec.AutomaticName(), index.Version
+		spec.Name, spec.Version = spec.AutomaticName(), index.Latest(&spec)
 		return placement.CheckIndex(&spec) != nil
 	})
 	slices.SortStableFunc(all, func(a, b *proposal) int { return cmp.Compare(b.net(), a.net()) })

@@ -28,13 +28,13 @@ const maxIndexes = 64
 // idIndex is what every collection has.
 var idIndex = catalog.Definition(&api.IndexInfo{Spec: api.IndexSpec{Name: "_id_", Fields: []api.IndexField{{Path: doc.FieldID}}}})
 
-// definitionsOf lists indexes as MongoDB does: that of _id first, and neither search indexes nor those whose build has failed.
+// definitionsOf lists indexes as MongoDB does: that of _id first, and without native ones and those whose build has failed.
 func definitionsOf(indexes []api.IndexInfo) []doc.Raw {
 	all := []doc.Raw{idIndex}
 	for i := range indexes {
 		if spec := &indexes[i].Spec; spec.Name == api.CollatedIDIndex && len(spec.Fields) == 1 && spec.Fields[0].Path == doc.FieldID {
 			all[0] = withCollation(idIndex, spec.Collation)
-		} else if indexes[i].Failed == "" && !spec.IsSearch() && spec.Name != catalog.TimeIndex {
+		} else if indexes[i].Failed == "" && catalog.IsListed(spec) && spec.Name != catalog.TimeIndex {
 			all = append(all, catalog.Definition(&indexes[i]))
 		}
 	}
@@ -66,7 +66,7 @@ func PlanIndex(have []api.IndexInfo, definition doc.Raw, lenient bool) (x *api.I
 	x = new(catalog.Index(definition))
 	// An index that no MongoDB client has named may serve the definition under another name.
 	named := slices.DeleteFunc(slices.Clone(have), func(h api.IndexInfo) bool {
-		return h.Spec.IsSearch() || !catalog.Defined(&h) && h.Spec.Name != x.Spec.Name
+		return !catalog.IsListed(&h.Spec) || !catalog.Defined(&h) && h.Spec.Name != x.Spec.Name
 	})
 	if exists, err = conflicts(definitionsOf(named), definition); !exists {
 		return x, false, err
