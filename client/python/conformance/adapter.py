@@ -143,6 +143,12 @@ class Adapter:
             case "writeBack":
                 document = await done(collection.get(request["id"]))
                 await done(collection.put(document.id, document))
+            case "countByTimes":
+                document = await done(collection.get(request["id"]))
+                updated = {request["operator"]: document.updated_at}
+                return await done(
+                    collection.count({"_createdAt": {"$in": [document.created_at]}, "_updatedAt": updated})
+                )
             case "pages":
                 query = options(request, "filter", "sort", "size")
                 pages = [await done(collection.find_page(**query))]

@@ -69,6 +69,14 @@ impl Adapter {
                 let found = collection.get(value(&request["id"])).await?.ok_or("no document")?;
                 collection.put(found.id, &found.body).await?;
             }
+            "countByTimes" => {
+                let found = collection.get(value(&request["id"])).await?.ok_or("no document")?;
+                let filter = impossibledb::doc! {
+                    "_createdAt": { "$in": [found.created_at] },
+                    "_updatedAt": { (request["operator"].as_str().ok_or("no operator")?): found.updated_at },
+                };
+                return Ok(collection.find(filter).count().await?.into());
+            }
             "pages" => return pages(&collection, request).await,
             "call" => return Ok(to_json(client.call(name, &value(&request["value"])).await?)),
             "transaction" => return transaction(client, request).await,

@@ -28,6 +28,7 @@ interface Request {
   user?: string;
   password: string;
   size: number;
+  operator: string;
   kind?: string;
   settings?: Document;
   timeoutMs?: number;
@@ -192,6 +193,14 @@ async function execute(r: Request): Promise<unknown> {
       const exact = new Client(url, { exactNumbers: true });
       await collection.put(r.id, (await exact.collection(r.collection).get(r.id)) ?? {});
       return exact.close();
+    }
+    case "countByTimes": {
+      const found = await collection.get(r.id);
+      if (!found) throw new Error("no document");
+      return collection.count({
+        _createdAt: { $in: [found._createdAt] },
+        _updatedAt: { [r.operator]: found._updatedAt },
+      });
     }
     case "pages": {
       const pages = [];

@@ -113,7 +113,7 @@ func (c client) command(dir string) *exec.Cmd {
 }
 
 // shortFiles have the scenarios that make test runs.
-var shortFiles = []string{"documents", "queries", "values"}
+var shortFiles = []string{"documents", "queries", "times", "values"}
 
 func TestConformance(t *testing.T) {
 	scenarios := loadScenarios(t)

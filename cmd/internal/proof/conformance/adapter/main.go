@@ -36,6 +36,7 @@ func (v value) id() string { return client.ID(doc.Raw(v)) }
 
 type request struct {
 	Op, Collection, Name, Stream string
+	Operator                     string
 	User, Password, Kind         string
 	URL, Token                   string
 	TimeoutMs                    int

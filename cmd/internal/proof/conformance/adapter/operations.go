@@ -137,6 +137,14 @@ func (a *adapter) run(ctx context.Context, q *request) (any, error) {
 			_, err = c.Put(ctx, q.ID.id(), exact)
 		}
 		return nil, err
+	case "countByTimes":
+		d, err := c.Get(ctx, q.ID.id())
+		if err != nil {
+			return nil, err
+		}
+		return c.CountWhere(ctx, client.D{"_createdAt": client.D{"$in": []any{d.CreatedAt}}, "_updatedAt": client.D{q.Operator: d.UpdatedAt}})
+	case "replaceView":
+		return nil, a.db.ReplaceView(ctx, client.View{Name: q.Name, On: q.Collection, Pipeline: doc.Raw(q.Pipeline)})
 	case "pages":
 		return pages(ctx, c, q)
 	case "getMany":
