@@ -27,7 +27,7 @@ pub(super) fn with_plain_forms<T>(mut bytes: &[u8], decode: impl FnOnce(&[u8]) -
             Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
                 _ = rmp::decode::read_array_len(&mut bytes).ok()?
             }
-            _ => _ = codec::skip(&mut bytes)?,
+            _ => codec::skip(&mut bytes)?,
         }
         let token = &before[..before.len() - bytes.len()];
         let original = if marker == Marker::Ext8 { from_bytes(token).ok()? } else { Value::Null };
