@@ -95,6 +95,8 @@ func Core() []Sample {
 				Fails("get $DB.orders $ID", ""),
 			},
 		},
+		index("index on _updatedAt", "_updatedAt,_createdAt --name times", false,
+			Prints(`find $C {"code":"code-a","_updatedAt":{"$gt":"1990-01-01T00:00:00Z"}} --hint times`, foundA)),
 		index("index", `n,-price --name ordered --where {"n":{"$gt":0}}`, true, Prints(`find $C {"n":1} --hint ordered`, foundA)),
 		index("unique index", "code --unique --sparse", true, duplicate),
 		index("global index", "text --global --name global", false,
