@@ -173,6 +173,13 @@ part_sdks() {
     gotest $proof/conformance -run '^TestFrameworkBindings$' -idb "$PWD/bin/idb"
 }
 
+# programs written for the released SDKs run with those and with the current ones
+part_sdk-released() {
+    need npm python3 cargo
+    make build
+    bash scripts/released-sdks.sh
+}
+
 # each bug that is planted in an SDK fails its scenario
 part_sdk-mutants() {
     need npm python3 cargo
