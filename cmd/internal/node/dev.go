@@ -16,6 +16,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/cmd/internal/devlogin"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/admin"
@@ -41,10 +42,20 @@ type DevConfig struct {
 	Node Config
 	// Secure encrypts connections and makes a user admin. Dev.URL has what clients need.
 	Secure bool
+	// TestUserRole, if set, starts a login page whose users have this role, and makes a user admin.
+	TestUserRole string
 	// Temporary says that Dir is deleted on exit. Clients then continue with the next such cluster on this Port.
 	Temporary bool
 
 	now func(node int) func() time.Time // a clock for each node; for tests
+}
+
+// addr is the listen address at a distance from Port.
+func (c *DevConfig) addr(offset int) string {
+	if c.Port == 0 {
+		return "127.0.0.1:0"
+	}
+	return net.JoinHostPort("127.0.0.1", strconv.Itoa(c.Port+offset))
 }
 
 // Dev is a whole cluster in one process: real nodes with directories, logs and
@@ -56,7 +67,9 @@ type Dev struct {
 	bg    sync.WaitGroup
 	addrs sync.Map // node ID → peer address, both strings
 
-	secure string // the directory that has what clients need; empty: nothing
+	dir    string // has the files that clients need
+	secure bool
+	login  *devlogin.Server // nil without test users
 }
 
 func (d *Dev) peerAddr(id string) (string, bool) {
@@ -99,7 +112,7 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 		cfg.Shards = 0
 	}
 	cfg.Partitions = cmp.Or(cfg.Partitions, placement.DefaultPartitions)
-	d := &Dev{fatal: make(chan error, 1), done: make(chan struct{})}
+	d := &Dev{dir: cfg.Dir, secure: cfg.Secure, fatal: make(chan error, 1), done: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, d.Shutdown(context.WithoutCancel(ctx)))
@@ -107,7 +120,6 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 	}()
 	var files []certs.Files
 	if cfg.Secure {
-		d.secure = cfg.Dir
 		if files, err = devFiles(cfg.Dir, cfg.Nodes); err != nil {
 			return nil, err
 		}
@@ -125,12 +137,7 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 		}
 		c.ID = "n" + strconv.Itoa(i+1)
 		c.DataDir = filepath.Join(cfg.Dir, c.ID)
-		addr := func(offset int) string {
-			if cfg.Port == 0 {
-				return "127.0.0.1:0"
-			}
-			return net.JoinHostPort("127.0.0.1", strconv.Itoa(cfg.Port+10*i+offset))
-		}
+		addr := func(offset int) string { return cfg.addr(10*i + offset) }
 		c.ClientAddr, c.PeerAddr, c.HTTPAddr, c.MongoAddr = addr(0), addr(1), addr(2), addr(3)
 		c.peerAddr, c.otherPorts = d.peerAddr, "others with --port"
 		c.openFiles = openFileLimit() / cfg.Nodes
@@ -144,6 +151,12 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 		d.nodes = append(d.nodes, n)
 		d.addrs.Store(c.ID, n.info().PeerAddr)
 		addrs = append(addrs, n.ClientAddr())
+	}
+	if cfg.TestUserRole != "" { // The nodes have locked the directory by now.
+		d.login, err = devlogin.Start(cfg.Dir, cfg.addr(devLoginOffset))
+		if err != nil {
+			return nil, fmt.Errorf("the login page of test users: %w", err)
+		}
 	}
 	for _, n := range d.nodes {
 		d.bg.Go(func() {
@@ -170,10 +183,16 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 	if has := len(d.nodes[0].places.View().Groups); wantedShards != 0 && has != 0 && has != wantedShards {
 		return nil, fmt.Errorf("data directory %s has %d shard groups, not %d (omit --shards, and use idb cluster groups)", cfg.Dir, has, wantedShards)
 	}
-	if err := d.awaitReady(ctx); err != nil || !cfg.Secure {
+	if err := d.awaitReady(ctx); err != nil {
 		return d, err
 	}
-	return d, d.makeAdmin(ctx, cfg.Dir)
+	switch {
+	case d.login != nil:
+		return d, d.admitTestUsers(ctx, cfg.TestUserRole)
+	case cfg.Secure:
+		return d, d.makeAdmin(ctx, cfg.Dir)
+	}
+	return d, nil
 }
 
 // awaitReady waits until every node says that it is.
@@ -241,5 +260,8 @@ func (d *Dev) Shutdown(ctx context.Context) error {
 		all.Go(func() { errs[i] = n.close(ctx) })
 	}
 	all.Wait()
+	if d.login != nil {
+		errs = append(errs, d.login.Close())
+	}
 	return errors.Join(errs...)
 }

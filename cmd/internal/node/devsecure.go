@@ -80,11 +80,17 @@ func (d *Dev) makeAdmin(ctx context.Context, dir string) error {
 // URL is where clients connect, with all that they need for it.
 func (d *Dev) URL() string {
 	addrs := strings.Join(d.Addrs(), ",")
-	if d.secure == "" {
+	if !d.hasAdmin() {
 		return addrs
 	}
-	return "idb://" + devAdmin + "@" + addrs + "/?tls_ca=" + d.file(devCerts, "ca.pem") + "&password_file=" + d.file(devPassword)
+	options := "password_file=" + d.file(devPassword)
+	if d.secure {
+		options = "tls_ca=" + d.file(devCerts, "ca.pem") + "&" + options
+	}
+	return "idb://" + devAdmin + "@" + addrs + "/?" + options
 }
+
+func (d *Dev) hasAdmin() bool { return d.secure || d.login != nil }
 
 // MongoURL is the same for MongoDB's clients. They ask for the password.
 func (d *Dev) MongoURL() string {
@@ -92,15 +98,18 @@ func (d *Dev) MongoURL() string {
 	if set := d.nodes[0].cfg.MongoReplicaSet; set != "" {
 		options = append(options, "replicaSet="+set)
 	}
-	if d.secure != "" {
-		user, options = devAdmin+"@", append(options, "tls=true", "tlsCAFile="+d.file(devCerts, "ca.pem"))
+	if d.hasAdmin() {
+		user = devAdmin + "@"
+	}
+	if d.secure {
+		options = append(options, "tls=true", "tlsCAFile="+d.file(devCerts, "ca.pem"))
 	}
 	return strings.TrimSuffix("mongodb://"+user+strings.Join(d.MongoAddrs(), ",")+"/?"+strings.Join(options, "&"), "?")
 }
 
 // file is a file of the directory, as addresses have it.
 func (d *Dev) file(name ...string) string {
-	path := filepath.Join(append([]string{d.secure}, name...)...)
+	path := filepath.Join(append([]string{d.dir}, name...)...)
 	if abs, err := filepath.Abs(path); err == nil {
 		path = abs
 	}
