@@ -139,6 +139,7 @@ standard error. Run idb COMMAND --help for details and examples.`,
 		OnUsageError:   usageError,
 		Commands: slices.Concat(
 			a.nodeCommands(),
+			[]*cli.Command{a.starterCommand()},
 			a.clusterCommands(),
 			a.documentCommands(),
 			a.queryCommands(),

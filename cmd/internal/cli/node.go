@@ -55,6 +55,9 @@ run.
 --secure enables TLS and authentication. It generates certificates and an admin
 user, and prints a connection string that includes them.
 
+--test-users enables authentication, creates an admin user, and serves a login page on
+PORT+4. There, any name gets a token with ROLE, without a password. See docs/logins.md.
+
 --regions runs one cluster for each name, and links all their collections in both
 directions over a simulated long-distance network. See docs/links.md.
 
@@ -64,6 +67,7 @@ that do not apply to a single process, such as addresses, are rejected.
 Examples:
   idb dev
   idb dev --data ./devdb --secure
+  idb dev --test-users writer
   idb dev --nodes 3 --port 17400
   idb dev --regions eu,us`,
 			Flags:  devFlags(),
@@ -159,6 +163,12 @@ func (a *app) dev(c *cli.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if c.IsSet("test-users") && c.String("test-users") == "" {
+		return exit.Usagef("idb dev: --test-users needs a role, such as writer")
+	}
+	if c.IsSet("test-users") && regions != nil {
+		return exit.Usagef("idb dev: --test-users cannot be combined with --regions")
+	}
 	dir, kept := s.DataDir, "kept"
 	if dir == "" {
 		kept = "temporary, deleted on exit"
@@ -175,6 +185,7 @@ func (a *app) dev(c *cli.Context) (err error) {
 	s.RecentLog = recent.Bytes
 	cfg := node.DevConfig{Dir: dir, Nodes: nodes, Port: port, Node: s.Config, Secure: c.Bool("secure")}
 	cfg.Shards, cfg.AutoGroups = c.Int("shards"), !c.IsSet("shards")
+	cfg.TestUserRole = c.String("test-users")
 	cfg.Temporary = s.DataDir == ""
 	if regions != nil {
 		cfg.Nodes = c.Int("nodes") // each region's directory has its own number
@@ -196,6 +207,9 @@ func (a *app) dev(c *cli.Context) (err error) {
 	a.say(`  idb put users ada '{"name":"Ada"}'     in another terminal; clients connect to %s`, addrs)
 	a.say("  %s     for MongoDB drivers and mongosh", d.MongoURL())
 	a.say("  %s     the dashboard", d.DashboardURL())
+	if page := d.LoginURL(); page != "" {
+		a.say("  %s     the login page of test users", page)
+	}
 	a.say("  Ctrl-C ends it")
 	return a.serveDev(c, d)
 }

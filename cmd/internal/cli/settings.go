@@ -332,6 +332,7 @@ func devFlags() []cli.Flag {
 		&cli.StringFlag{Name: "regions", Usage: "`NAME,...`: run a linked cluster for each, 100 ports apart"},
 		&cli.DurationFlag{Name: "delay", Usage: "`DURATION`: simulated round trip between regions", Value: 100 * time.Millisecond},
 		&cli.BoolFlag{Name: "secure", Usage: "enable TLS and create an admin user"},
+		&cli.StringFlag{Name: "test-users", Usage: "`ROLE`: serve a login page for test users, who get this role"},
 		&cli.StringFlag{Name: "log-level", Usage: "`LEVEL`: trace, debug, info, warn or error", DefaultText: "error"},
 	}
 	return append(own, settingFlags(func(key string) bool { return notForDev[key] == "" && key != "data" && key != "log-level" })...)
