@@ -133,6 +133,10 @@ sdk-check: ## each SDK's formatter, linter and type checker
 sdk-test: build ## each SDK's own tests (CLIENTS=a,b selects)
 	@bash scripts/sdks.sh test
 
+.PHONY: sdk-packages
+sdk-packages: ## dist/: the npm tarball and the wheel, which the starters install
+	@CLIENTS="typescript python" bash scripts/sdks.sh package
+
 .PHONY: conformance
 conformance: build ## the scenarios of testdata/conformance with all four clients (CLIENTS, RUN=FILE/NAME; PLANTED=1: with planted bugs)
 	@CLIENTS="$(or $(CLIENTS),go typescript python rust)" bash scripts/sdks.sh setup conformance
@@ -191,6 +195,14 @@ dashboard-check: $(WEB_MODULES) ## type check and lint the dashboard, and compar
 .PHONY: dashboard-test
 dashboard-test: build $(WEB_MODULES) ## the dashboard in Chromium on a real cluster (RUN selects tests by name)
 	cd $(WEB) && node --test --test-concurrency 1 $(if $(RUN),--test-name-pattern '$(RUN)') test/*.test.js
+
+.PHONY: starters-check
+starters-check: build ## lint and type check the projects of idb init
+	@bash scripts/starters.sh
+
+.PHONY: starters-test
+starters-test: build sdk-packages $(WEB_MODULES) ## follow the tutorial with each starter in Chromium, on its ports (RUN selects tests by name)
+	node --test --test-reporter spec $(if $(RUN),--test-name-pattern '$(RUN)') cmd/internal/starter/test/starters.test.mjs
 
 .PHONY: manual
 manual: ## run the samples of the README and the manual (RUN selects pages, as in docs_query)

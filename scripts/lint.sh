@@ -21,6 +21,7 @@ if command -v mvn >/dev/null || [ -n "${CI:-}" ]; then
 fi
 
 need_package shellcheck shellcheck
-shellcheck --external-sources .ci/run scripts/{lint,parts,prerequisites,test-parts,bench-parts}.sh
+shellcheck --external-sources .ci/run scripts/{lint,parts,prerequisites,starters,test-parts,bench-parts}.sh
+shellcheck cmd/internal/starter/templates/{list/db/setup,fastapi/dev}.sh
 need_package actionlint actionlint
 actionlint
