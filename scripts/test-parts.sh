@@ -185,11 +185,11 @@ part_sdk-install() {
     bash scripts/sdks.sh install-test
 }
 
-# the example task boards in a browser, while a node is killed
-part_board() {
-    need_node22
+# the tutorial with each starter, and a sign-up with Better Auth, in a browser
+part_starters() {
+    need npm python3 openssl pkill script
     need_chromium
-    make -C client/typescript/examples test
+    make sdk-packages starters-check starters-test
 }
 
 # the project templates and the example plugins

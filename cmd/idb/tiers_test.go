@@ -132,7 +132,7 @@ func TestEveryJavaScriptTestHasTier(t *testing.T) {
 	runners := map[string]string{
 		"cmd/internal/dashboard/web": "Makefile",
 		"client/typescript":          "client/typescript/Makefile",
-		"client/typescript/examples": "client/typescript/examples/Makefile",
+		".":                          "Makefile",
 		"scripts":                    "scripts/sso.sh",
 	}
 	var patterns []string

@@ -1,4 +1,4 @@
-// The server side of the Next.js and React Router packages. `make test-all PARTS=board` tests what needs Next.js itself.
+// The server side of the Next.js and React Router packages. `make test-all PARTS=starters` tests what needs Next.js itself.
 // biome-ignore-all lint/correctness/noComponentHookFactories: each test defines its components once.
 import assert from "node:assert/strict";
 import { once } from "node:events";

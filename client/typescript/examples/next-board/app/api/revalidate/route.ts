@@ -1,3 +1,0 @@
-import { revalidationHandler } from "impossibledb/next";
-
-export const POST = revalidationHandler();
