@@ -88,10 +88,20 @@ func (g *Grower) needed(v *placement.View, reports []*Report, busiest float64) (
 	if mean := float64(bytes) / float64(max(have, 1)); mean > g.o.GroupBytes {
 		return 2 * have, fmt.Sprintf("a shard group has %.0f MiB of documents on average", mean/(1<<20))
 	}
-	if busiest > busyApply {
+	if busiest > busyApply && !buildsIndex(v) {
 		return min(2*have, busyGroupsPerNode*nodes), fmt.Sprintf("a shard group applies writes for %.0f%% of the time", 100*busiest)
 	}
 	return have, ""
+}
+
+// buildsIndex reports whether a build is running. It uses the time that writes leave, so it says nothing of their load.
+func buildsIndex(v *placement.View) bool {
+	for c := range v.Collections.Unsettled() {
+		if slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return len(x.Building) > 0 }) {
+			return true
+		}
+	}
+	return false
 }
 
 // busiest returns the largest share of the time since the last step that a leader has spent in Apply.

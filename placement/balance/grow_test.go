@@ -13,6 +13,7 @@ func TestGrower(t *testing.T) {
 	for name, tc := range map[string]struct {
 		nodes, groups int
 		fixed, down   bool
+		building      bool
 		gib           float64 // of all documents
 		busy          float64 // share of the time in Apply
 		want          int
@@ -21,6 +22,7 @@ func TestGrower(t *testing.T) {
 		"more nodes":          {nodes: 5, groups: 1, want: 5},
 		"large":               {nodes: 3, groups: 2, gib: 33, want: 4},
 		"busy":                {nodes: 3, groups: 1, busy: 0.9, want: 2},
+		"busy with an index":  {nodes: 3, groups: 1, busy: 0.9, building: true, want: 1},
 		"busy on every node":  {nodes: 3, groups: 12, busy: 0.9, want: 12},
 		"few partitions":      {nodes: 3, groups: 10, gib: 1000, want: 31},
 		"two partitions each": {nodes: 3, groups: 6, gib: 100, want: 16},
@@ -30,6 +32,11 @@ func TestGrower(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			x := newModel(t, 1, tc.nodes, tc.groups, 31, Options{})
 			x.do(placement.Command{SetAutoGroups: &placement.SetAutoGroups{Request: x.request(), On: !tc.fixed}})
+			if tc.building {
+				spec := api.IndexSpec{Name: "n", Version: 2, Fields: []api.IndexField{{Path: "n"}}}
+				x.do(placement.Command{CreateCollection: &placement.CreateCollection{Request: x.request(), Name: "c"}})
+				x.do(placement.Command{CreateIndex: &placement.CreateIndex{Request: x.request(), Collection: "c", Spec: spec}})
+			}
 			for p := range x.size {
 				x.size[p].Bytes = tc.gib * (1 << 30) / 31
 			}
