@@ -169,6 +169,27 @@ func TestTimeIndexInTransaction(t *testing.T) {
 	}
 }
 
+// A write has provisional times until the commit, also if the transaction has read nothing.
+func TestTimesOfOwnWrite(t *testing.T) {
+	c := newOrderedCluster(t, 3, api.CollectionOptions{})
+	c.insert(0, "1", "2")
+	tx := c.session(0).Begin(session.Options{})
+	if _, err := tx.Write(t.Context(), "log", api.WriteItem{Op: api.OpPut, ID: "0", Body: routertest.Value(t, `{}`)}); err != nil {
+		t.Fatal(err)
+	}
+	own, err := tx.Get(t.Context(), "log", "0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, filter := range []string{`{}`, fmt.Sprintf(`{"_createdAt":%d,"_updatedAt":%d}`, own.CreatedAt, own.UpdatedAt)} {
+		newest := api.FindRequest{Collection: "log", Filter: routertest.Value(t, filter), Sort: routertest.Value(t, `{"_updatedAt":-1,"_id":1}`), Limit: 1}
+		page, err := tx.Query(t.Context(), newest)
+		if ids := routertest.IdsOf(page.Docs); err != nil || !slices.Equal(ids, []string{"0"}) {
+			t.Errorf("the newest of %s is %v: %v", filter, ids, err)
+		}
+	}
+}
+
 func TestTimeIndexRejections(t *testing.T) {
 	create := func(c *routertest.FakeCluster, spec api.IndexSpec) error {
 		c.Put("n1", "log", "a", routertest.M{})

@@ -167,7 +167,11 @@ func (tx *Tx) valueLocked(ctx context.Context, c *collection, p *pendingDoc, bas
 		}
 		base, _ = c.reads.get(p.id)
 	}
-	d := &api.Document{ID: p.id, Version: 1, CreatedAt: uint64(tx.readAt), UpdatedAt: uint64(tx.readAt)}
+	provisional := tx.readAt
+	if provisional == 0 {
+		provisional = tx.backend.Clock().Now().Soon()
+	}
+	d := &api.Document{ID: p.id, Version: 1, CreatedAt: uint64(provisional), UpdatedAt: uint64(provisional)}
 	if base != nil {
 		d.CreatedAt, d.Version = base.CreatedAt, base.Version+1
 	}

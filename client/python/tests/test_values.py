@@ -14,6 +14,11 @@ def test_a_document_is_a_mapping(docs):
     ada = docs.get("ada")
     assert "name" in ada and "age" not in ada
     assert (len(ada), ada.get("age", 1), {**ada}) == (1, 1, {"name": "Ada"})
+    assert ada == {"name": "Ada"} == ada and ada == docs.get("ada") and ada != {"name": "Bob"}
+    assert (ada["_id"], ada.get("_updatedAt")) == ("ada", ada.updated_at.to_datetime())
+    assert "_id" not in ada
+    docs.put("twin", ada)
+    assert docs.get("twin") != ada
     assert docs.get("empty")
     docs.put("log", {"before": ada})
     assert docs.get("log")["before"]["data"] == {"name": "Ada"}

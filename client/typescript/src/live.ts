@@ -198,7 +198,9 @@ export class LiveSet {
       const time = this.time;
       const { session } = this.cluster;
       try {
-        if (this.cluster.config.transport === "fetch") throw errorOf(Code.Unsupported, "live queries need a WebSocket");
+        if (this.cluster.config.transport === "fetch") {
+          throw errorOf(Code.Unsupported, "live queries need a WebSocket (in Node.js, use an idb:// URL)");
+        }
         if (failures > 0) await lifetime.backoff(failures);
         await this.serve(await this.cluster.connect(this.cluster.operation({ timeoutMs: 1000 })));
       } catch (error) {

@@ -54,7 +54,9 @@ export async function runTransaction<R>(
   body: (tx: Transaction) => R | Promise<R>,
   options: TransactionOptions,
 ): Promise<R> {
-  if (cluster.config.transport === "fetch") throw errorOf(Code.Unsupported, "transactions need a WebSocket");
+  if (cluster.config.transport === "fetch") {
+    throw errorOf(Code.Unsupported, "transactions need a WebSocket (in Node.js, use an idb:// URL)");
+  }
   const operation = cluster.operation(options);
   const request: Draft<wire.SessionBeginRequest> = { readOnly: options.readOnly, atTime: timestampOf(options.at) };
   for (let attempt = 0; ; attempt++) {

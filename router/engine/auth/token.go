@@ -22,7 +22,8 @@ const (
 	maxProviders = 10_000   // whose keys are cached
 )
 
-var errBadToken = api.Refuse(api.CodeNotLoggedIn, "invalid token: it has expired, or its issuer, audience or signing key is not accepted (idb provider list shows the providers)")
+var errBadToken = api.Refuse(api.CodeNotLoggedIn,
+	"invalid token: it has expired or is malformed, or its issuer, audience or signing key is not accepted (idb provider list shows the providers)")
 
 var errExpired = api.Refuse(api.CodeNotLoggedIn, api.TokenExpired)
 

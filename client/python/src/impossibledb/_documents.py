@@ -43,7 +43,19 @@ class Document(Mapping[str, Any], Generic[T]):
 
     def __getitem__(self, name: str) -> Any:
         data: Any = self.data
-        return data[name] if hasattr(data, "__getitem__") else self._mapping()[name]
+        try:
+            return data[name] if hasattr(data, "__getitem__") else self._mapping()[name]
+        except KeyError:
+            return _system_fields(self.id, self.version, self.created_at, self.updated_at)[name]
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._mapping()
+
+    def __eq__(self, other: object) -> bool:
+        """Two documents also compare their IDs, versions and times."""
+        if isinstance(other, Document):
+            return vars(self) == vars(other)
+        return super().__eq__(other)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._mapping())
@@ -73,6 +85,10 @@ class WriteResult(Generic[T]):
     document: Document[T] | None
 
 
+def _system_fields(id: object, version: int, created: Timestamp, updated: Timestamp) -> dict[str, Any]:
+    return {"_id": id, "_version": version, "_createdAt": created.to_datetime(), "_updatedAt": updated.to_datetime()}
+
+
 def load_document(found: wire.Document, model: Any, projected: bool = False) -> Document[Any]:
     """Converts a document of a response. The data of a deleted version is None."""
     body = found.body
@@ -84,12 +100,7 @@ def load_document(found: wire.Document, model: Any, projected: bool = False) -> 
         hidden = {"_id", *_SYSTEM} if projected else {"_id"}
         body = {_SHOWN.get(name, name): value for name, value in body.items() if name not in hidden}
     if body is not None and model is not dict:
-        system = {
-            "_id": id,
-            "_version": found.version,
-            "_createdAt": created.to_datetime(),
-            "_updatedAt": updated.to_datetime(),
-        }
+        system = _system_fields(id, found.version, created, updated)
         body = _load(model, body | {name: system[name] for name in _declared(model) & system.keys()})
     return Document(id, found.version, created, updated, body)
 

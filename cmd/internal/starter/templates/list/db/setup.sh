@@ -11,7 +11,7 @@ attempts=0
 until error=$(idb role list --timeout 2s 2>&1); do
     attempts=$((attempts + 1))
     if [ "$attempts" -ge 10 ]; then
-        printf '%s\nIs the database running? README.md has its command.\n' "$error" >&2
+        printf '%s\nIs the database running, with --data and --test-users? README.md has its command.\n' "$error" >&2
         exit 1
     fi
     sleep 1

@@ -22,7 +22,7 @@ steps:
           done: { type: boolean }
           by: { type: string }
   - createIndex: { collection: lists, fields: [members] }
-  - createIndex: { collection: items, fields: [list] }
+  - createIndex: { collection: items, fields: [list, _createdAt] }
   - createIndex:
       collection: items
       name: default
