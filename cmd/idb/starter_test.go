@@ -158,4 +158,8 @@ func TestStarterMembership(t *testing.T) {
 		addr := withToken(admin, tokenFile(t, login, step.user))
 		prints(t, step.want, append(strings.Fields(step.command), "--addr", addr)...)
 	}
+	// An access check knows the claim that names a provider's user.
+	prints(t, "Milk", "access", "why", "dev:ada", "read", "items/milk", "--addr", admin)
+	prints(t, "Milk", "access", "why", "dev:ada", "read", "items/milk", "--claims", `{"team":"red"}`, "--addr", admin)
+	prints(t, "!", "access", "why", "dev:bob", "read", "items/milk", "--addr", admin)
 }

@@ -1,7 +1,9 @@
 package auth
 
 import (
+	"cmp"
 	"math"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -35,7 +37,7 @@ func (r *Authorizer) Assume(v *placement.View, caller *Principal, req *api.Acces
 	}
 	switch {
 	case user == nil:
-		return nil, api.Refuse(api.CodeNotFound, "user %.130q does not exist or is not active (name another one, or its roles)", q.User)
+		return nil, api.Refuse(api.CodeNotFound, "user %.130q does not exist or is not active (name another one, as PROVIDER:USER for a token, or its roles)", q.User)
 	case len(q.Groups) > 0 && (known || len(q.Roles) > 0):
 		return nil, api.Refuse(api.CodeBadRequest, "groups give roles only to a provider's user, and not together with roles")
 	}
@@ -44,5 +46,27 @@ func (r *Authorizer) Assume(v *placement.View, caller *Principal, req *api.Acces
 			return nil, api.Refuse(api.CodeNotFound, "role %.130q does not exist (idb role list shows all)", role)
 		}
 	}
-	return &Principal{assumed: user, who: Identity{User: user.Name, Claims: api.Claims{Until: math.MaxInt64, Values: q.Claims}}}, nil
+	return &Principal{assumed: user, who: Identity{User: user.Name, Claims: api.Claims{Until: math.MaxInt64, Values: withUserClaim(v, q)}}}, nil
+}
+
+// withUserClaim returns a query's claims, and the one that names a provider's user, which every token has.
+func withUserClaim(v *placement.View, q *api.AccessQuery) doc.Raw {
+	provider, name, isQualified := strings.Cut(q.User, ":")
+	p, ok := v.Provider(provider)
+	if !isQualified || !ok {
+		return q.Claims
+	}
+	given := doc.Raw(q.Claims)
+	if len(given) == 0 {
+		given = doc.EmptyMap()
+	}
+	claim := cmp.Or(p.User, "sub")
+	if _, isGiven := doc.Field(given, claim); isGiven {
+		return given
+	}
+	claims := doc.AppendMapHead(nil, given.Len()+1)
+	for it := given.Iter(); it.Next(); {
+		claims = append(doc.AppendText(claims, it.Key()), it.Value()...)
+	}
+	return doc.AppendString(doc.AppendString(claims, claim), name)
 }

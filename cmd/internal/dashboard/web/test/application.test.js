@@ -76,6 +76,7 @@ test('filters take the literals of mongosh, here and in the shell', async () => 
   const filter = `{_id: ObjectId("${oid}"), at: ISODate("2026-01-02"), total: NumberDecimal("1.1"), name: /^ada\\/l/i}`
   const page = await open('admin', 'data/shop.orders?q=' + encodeURIComponent(filter))
   await page.getByRole('status').getByText('1 document').waitFor()
+  await page.getByRole('button', { name: oid, exact: true }).waitFor()
   const env = { ...cluster.env, IDB_ADDR: cluster.addresses }
   const shell = (/** @type {string} */ text) =>
     execFileSync(idb, ['shell'], { env, input: `count shop.orders ${text}`, encoding: 'utf8', stdio: 'pipe' })
@@ -109,8 +110,18 @@ test('a cell is edited whole under a projection, unless the document has changed
   await press(page, 'Bob')
   await input.waitFor()
   await cluster.idb('update', 'shop.orders', 'b', '{"$set":{"name":"Rob"}}')
+  await input.fill('12345')
+  await page.getByText('This changes the type from string to integer.').waitFor()
   await save('"Bobby"')
   await page.getByRole('alert').getByText('version is 3').waitFor()
+})
+
+test('a sort and a projection can be documents', async () => {
+  const page = await open('admin', 'data/shop.rows?sort={n:-1}&fields={n:1,_id:0}')
+  assert.equal((await exported(page))[0], `{"n": ${rows - 1}}`)
+  await page.getByLabel('Sort').fill('{n: "down"}')
+  await press(page, 'Run')
+  await page.getByRole('alert').getByText('write the sort as').waitFor()
 })
 
 test('an export has all results', async () => {
@@ -194,7 +205,7 @@ test('keys and providers are listed, and a policy is edited and tried', async (t
   await page.keyboard.press('Escape')
   await type(page, 'Policy', '{version: 2, roles: {member: {read: {owner: "$$user.id"}, hidden: ["notes"]}}}')
   await confirm(page, 'Set policy')
-  await page.getByText('Version 2 is in force').waitFor()
+  await page.getByText('Saved version 2 is in force').waitFor()
 
   await page.getByLabel('User', { exact: true }).fill('ada')
   await page.getByLabel('Document ID').fill('t1')

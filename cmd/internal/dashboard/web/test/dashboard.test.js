@@ -203,11 +203,13 @@ test('a pipeline starts from the filter, and its results are exported', async ()
 test('exports keep numbers exact, and CSV has no formulas', async () => {
   await cluster.idb('put', 'sheet', 'a', '{"=name":"=1+1","large":9007199254740993,"n":-5,"text":"say \\"é\\",\\nbye"}')
   await cluster.idb('put', 'sheet', 'b', '{"=name":" @SUM(A1)","n":"-5","text":{"a":[1.0]},"constructor":"\\t+1"}')
+  await cluster.idb('put', 'sheet', 'c', '{"n":{"$numberDecimal":"-1.10"},"text":{"$oid":"650000000000000000000001"}}')
   const page = await browser.open(cluster.url() + '#/data/sheet')
   assert.equal(await exported(page, 'CSV'), '\uFEFF' + [
     `"_id","'=name","large","n","text","constructor"`,
     `"a","'=1+1",9007199254740993,-5,"say ""é"",\nbye",`,
     `"b","' @SUM(A1)",,"'-5","{""a"": [1.0]}","'\t+1"`,
+    `"c",,,-1.10,"650000000000000000000001",`,
   ].join('\r\n') + '\r\n')
   const file = join(cluster.dir, 'sheet.ndjson')
   writeFileSync(file, await exported(page, 'JSON'))

@@ -103,8 +103,22 @@ export function toJSON(typed: string, subject: string): string {
   return text
 }
 
+/** Reads a sort or a projection: "a,-b", or a document with the values 1 and minus. fieldsMember rejects other documents. */
+export function fieldNames(typed: string, minus: number): string[] {
+  const text = typed.trim()
+  if (!text.startsWith('{')) return text.split(',').map((name) => name.trim()).filter(Boolean)
+  try {
+    const fields = Object.entries(JSON.parse(strict(text)))
+    if (fields.some(([, value]) => value !== 1 && value !== minus)) return [text]
+    return fields.map(([name, value]) => (value === 1 ? name : `-${name}`))
+  } catch {
+    return [text]
+  }
+}
+
 /** Returns a sort or a projection as a further member. Names with the prefix "-" get the value minus, others 1. */
 function fieldsMember(member: string, names: string[], minus: number): string {
+  if (names[0]?.startsWith('{')) throw new Failure({ name: 'bad_query', message: `write the ${member} as a,-b or {a: 1, b: ${minus}}` })
   const fields = names.map((name) => `${quote(name.replace(/^-/, ''))}:${name.startsWith('-') ? minus : 1}`)
   return fields.length ? `,"${member}":{${fields.join(',')}}` : ''
 }

@@ -1,5 +1,6 @@
 // Query results as files.
 import { compact, Num } from './json.js'
+import { cellText, typeOf } from './values.ts'
 
 export type Row = Record<string, unknown>
 
@@ -29,7 +30,8 @@ const formulaStart = /^(?:[\t\r\n]|\s*[=+\-@＝＋－＠])/
 function csvCell(value: unknown): string {
   if (value === null) return ''
   if (typeof value === 'number' || typeof value === 'boolean' || value instanceof Num) return String(value)
-  const text: string = typeof value === 'string' ? value : compact(value)
+  const text = cellText(value)
+  if (['decimal', 'long'].includes(typeOf(value)) && /^-?[\d.]+(E[+-]\d+)?$/.test(text)) return text
   return `"${(formulaStart.test(text) ? `'${text}` : text).replaceAll('"', '""')}"`
 }
 

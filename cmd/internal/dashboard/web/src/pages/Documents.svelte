@@ -9,6 +9,7 @@
   import { compact, Num, parse, pretty, strict } from '../lib/json.js'
   import { locationPath, nameOf, pointOf } from '../lib/places.js'
   import { go, route } from '../lib/route.svelte.js'
+  import { cellText, typeOf } from '../lib/values.ts'
   import Act from '../parts/Act.svelte'
   import Cell from '../parts/Cell.svelte'
   import Command from '../parts/Command.svelte'
@@ -54,11 +55,10 @@
     for (const d of answer?.documents ?? []) for (const k of Object.keys(d)) if (!omitted.includes(k)) seen.add(k)
     return [...seen].slice(0, 40)
   })
-  const words = (s) => s.split(',').map((w) => w.trim()).filter(Boolean)
   const most = $derived(Math.min(limit || 50, 1000)) // no number: as at first
   const then = $derived(at ? ['--at', new Date(at).toISOString()] : [])
   const typed = $derived({
-    collection, text: strict(text), sort: words(sort), fields: words(projection), limit: most,
+    collection, text: strict(text), sort: data.fieldNames(sort, -1), fields: data.fieldNames(projection, 0), limit: most,
     at: at ? +new Date(at) : 0,
   })
   const isTyped = (request) => JSON.stringify({ ...request, cursor: undefined }) === JSON.stringify(typed)
@@ -115,8 +115,9 @@
   const ids = $derived(new Map((answer?.ids ?? []).map((id, i) => [answer.documents[i], id])))
   const idOf = (d) => ids.get(d)
   const pick = (d) => !aggregated && idOf(d) !== undefined && place({ doc: idOf(d) })
+  const typeName = (v) => (v === undefined ? undefined : typeOf(v))
   const isNumber = (v) => typeof v === 'number' || v instanceof Num
-  const cell = (v) => (v === undefined ? '' : typeof v === 'string' ? v : compact(v))
+  const cell = (v) => (v === undefined ? '' : cellText(v))
 
   // An update would take a name with a dot or a leading $ for a path or an operator.
   const editable = (field) => !aggregated && !asked.request.at && field !== '_id' && !kept.includes(field) &&
@@ -223,7 +224,7 @@
             <tr class={[!aggregated && open === idOf(d) && 'picked']}>
               {#each columns as c (c)}
                 {const v = $derived(Object.hasOwn(d, c) ? d[c] : undefined)}
-                <td class={['clip', isNumber(v) && 'num', v === null && 'muted']} title={cell(v).length > 40 ? cell(v).slice(0, 500) : undefined}>
+                <td class={['clip', isNumber(v) && 'num', v === null && 'muted']} title={cell(v).length > 40 ? cell(v).slice(0, 500) : typeName(v)}>
                   {#if c === '_id' && !aggregated}<button class="plain id" onclick={() => pick(d)}>{cell(v).slice(0, 200)}</button>
                   {:else if editable(c)}
                     {#key idOf(d)}

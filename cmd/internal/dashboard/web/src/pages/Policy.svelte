@@ -31,8 +31,8 @@
   <div class="form">
     <p>
       {#if !version}This collection has no access policy.
-      {:else if session.user}Version {version} is in force.
-      {:else}Version {version} has no effect until the cluster has users.{/if}
+      {:else if session.user}Saved version {version} is in force.
+      {:else}Saved version {version} has no effect until the cluster has users.{/if}
       <a href="/docs/policies#rules">How to write rules</a>
     </p>
     <Editor bind:value={text} label="Policy" hint={example} least="6em" />

@@ -5,6 +5,7 @@
   import { about } from '../lib/command.js'
   import * as data from '../lib/data.ts'
   import { parse, strict } from '../lib/json.js'
+  import { typeOf } from '../lib/values.ts'
   import Command from './Command.svelte'
 
   interface Props {
@@ -19,10 +20,21 @@
 
   let version = $state(0) // of the document that is being edited; 0: none
   let text = $state('')
+  let storedType = $state('')
   let error = $state('')
   let busy = $state(false)
   let button = $state<HTMLButtonElement>()
   const update = $derived(`{"$set":{${JSON.stringify(field)}:${strict(text)}}}`)
+  const newType = $derived(typeOfText(text))
+
+  /** Returns nothing for a text that is not a value. */
+  function typeOfText(json: string): string {
+    try {
+      return typeOf(parse(strict(json)))
+    } catch {
+      return ''
+    }
+  }
 
   async function attempt(event: Event, action: () => Promise<void>): Promise<void> {
     event.preventDefault()
@@ -35,6 +47,7 @@
   async function edit(): Promise<void> {
     const stored = await data.readField(collection, id, field)
     text = stored.text
+    storedType = typeOfText(text)
     version = stored.version
   }
 
@@ -64,6 +77,8 @@
     <button type="button" onclick={close}>Cancel</button>
     <Command text={about('update', [collection, id, update], ['--if-version', String(version)])} />
   </form>
+  {#if text && !newType}<p class="muted small">Put text in quotes.</p>
+  {:else if storedType && newType && newType !== storedType}<p class="small">This changes the type from {storedType} to {newType}.</p>{/if}
 {:else}
   <button class="value clip" title="Edit {field}" bind:this={button} onclick={(e) => attempt(e, edit)}>{shown}</button>
 {/if}
