@@ -132,6 +132,7 @@ export class Opaque {
 }
 
 function sized(bytes: Uint8Array, length: number, what: string): Uint8Array {
+  if (!bytes) throw new TypeError(`${what} needs its text or ${length} bytes`);
   if (bytes.length !== length) throw new RangeError(`${what} has ${length} bytes, not ${bytes.length}`);
   return bytes;
 }

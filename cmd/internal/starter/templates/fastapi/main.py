@@ -95,7 +95,8 @@ async def watch_items(db: Database, id: str) -> StreamingResponse:
 @app.get("/api/lists/{id}/search")
 async def search_items(db: Database, id: str, query: str) -> list[str]:
     """Returns the IDs of the items with a word that begins like the query. It forgives one typo."""
-    search = {"autocomplete": {"path": "title", "query": query, "fuzzy": {"maxEdits": 1, "prefixLength": 2}}}
+    fuzzy = {"maxEdits": 1, "prefixLength": 2}
+    search = {"autocomplete": {"path": "title", "query": query, "fuzzy": fuzzy, "tokenOrder": "sequential"}}
     found = db.collection("items").aggregate([{"$search": search}, {"$match": {"list": id}}])
     return [item["_id"] async for item in found]
 

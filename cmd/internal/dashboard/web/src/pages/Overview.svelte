@@ -36,7 +36,8 @@
   </h1>
   <p class="lead">
     {plural(s.nodes.length, 'node')}{#if zones.size > 1}&nbsp;in {plural(zones.size, 'zone')}{/if}, {plural(Math.max(s.groups.length - 1, 0), 'shard group')},
-    {plural(s.documents, 'document')} in {plural(s.collections, 'collection')}, {bytes(s.bytes)}
+    {#if s.documents}{plural(s.documents, 'document')} in {plural(s.collections, 'collection')}, {bytes(s.bytes)}
+    {:else}{plural(s.collections, 'collection')}{/if}<!-- A narrow role gets no counts. -->
   </p>
   {#if cluster.error}<p class="failure stale" role="alert">{cluster.error.message} The status below is out of date.</p>{/if}
 

@@ -86,6 +86,7 @@ async function drawItems(latest) {
   if (latest !== items || query !== search.value.trim()) return;
   const focused = document.activeElement?.id;
   $("items").replaceChildren(...items.filter((item) => ids?.includes(item._id) ?? true).map(itemRow));
+  $("no-items").hidden = $("items").hasChildNodes();
   if (focused) $(focused)?.focus();
 }
 

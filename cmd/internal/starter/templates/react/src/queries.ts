@@ -12,10 +12,11 @@ export function itemsOf(list: string): Query<Item> {
 
 /** Returns the IDs of the items with a word that begins like the query. It forgives one typo. */
 export async function searchItems(db: Client, list: string, query: string): Promise<string[]> {
+  const fuzzy = { maxEdits: 1, prefixLength: 2 };
   const cursor = db
     .collection("items")
     .aggregate<{ _id: string }>([
-      { $search: { autocomplete: { path: "title", query, fuzzy: { maxEdits: 1, prefixLength: 2 } } } },
+      { $search: { autocomplete: { path: "title", query, fuzzy, tokenOrder: "sequential" } } },
       { $match: { list } },
       { $project: { _id: 1 } },
     ]);
