@@ -216,10 +216,15 @@ func (s *Session) writeAlone(ctx context.Context, req *api.SessionWriteRequest) 
 		return nil, e
 	}
 	if req.RequestID != (api.RequestID{}) {
-		return s.writeOnce(ctx, req, "", func(ctx context.Context, tx *session.Tx) (api.SessionWriteReply, error) {
+		reply, e := s.writeOnce(ctx, req, "", func(ctx context.Context, tx *session.Tx) (api.SessionWriteReply, error) {
 			done, err := tx.WriteWhere(ctx, w)
 			return writeReply(&done), err
 		})
+		if e == nil {
+			done := session.Result{Modified: reply.Modified, UpsertedID: reply.UpsertedID, Document: reply.Doc, Timestamp: hlc.Timestamp(reply.Time)}
+			reply.Doc = w.Committed(&done)
+		}
+		return reply, e
 	}
 	done, err := s.WriteWhere(ctx, w)
 	reply := writeReply(&done)

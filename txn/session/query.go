@@ -34,7 +34,7 @@ var wantNames = map[api.Want]string{api.WantCount: "count", api.WantDistinct: "d
 func (tx *Tx) Query(ctx context.Context, req api.FindRequest) (api.FindPage, error) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	cur, err := tx.openLocked(ctx, cmp.Or(wantNames[req.Want], "find"), req)
+	cur, err := tx.pageLocked(ctx, cmp.Or(wantNames[req.Want], "find"), req)
 	if err != nil {
 		return api.FindPage{}, err
 	}
@@ -141,6 +141,9 @@ func (tx *Tx) prepareLocked(ctx context.Context, c *collection, req *api.FindReq
 	own = slices.DeleteFunc(own, func(p *pendingDoc) bool { return !strings.HasPrefix(p.id, req.Prefix) })
 	slices.SortFunc(own, func(a, b *pendingDoc) int { return cmp.Compare(a.position, b.position) })
 	if err := tx.fetchOwnLocked(ctx, c, own); err != nil {
+		return err
+	}
+	if err := tx.readReplacedLocked(ctx, c, req, own); err != nil {
 		return err
 	}
 	if err := tx.snapshotLocked(ctx); err != nil {

@@ -104,6 +104,7 @@ type collection struct {
 	// indexes serve the queries on writes, by path. changed lists the writes in order, once there is one.
 	indexes map[string]*ownIndex
 	changed []*pendingDoc
+	paged   pagedQueries
 
 	// recreates says that a document was deleted and written again.
 	recreates bool

@@ -144,6 +144,7 @@ func transactWhere(ctx context.Context, b Backend, w *FilterWrite) (done Result,
 	commit := last.Result()
 	done.number = last.number(pin.Name)
 	done.Timestamp = hlc.Timestamp(commit.Time)
+	done.Document = w.Committed(&done)
 	done.Cost.Add(commit.Cost)
 	return done, nil
 }
@@ -202,7 +203,11 @@ func (tx *Tx) WriteWhere(ctx context.Context, w *FilterWrite) (done Result, err 
 		}
 		items = append(items, item)
 	}
-	n, err := tx.writeLocked(ctx, tx.collectionLocked(req.Collection), op, items)
+	c, first := tx.collectionLocked(req.Collection), tx.writeCount
+	n, err := tx.writeLocked(ctx, c, op, items)
+	if !upsert && !w.Delete {
+		c.noteMatched(docs, first)
+	}
 	if !upsert {
 		done.Modified = uint64(n)
 	} else if n > 0 {

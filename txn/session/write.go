@@ -24,6 +24,8 @@ type pendingDoc struct {
 	position  uint32 // the order of the write that places it in insertion order, if it is new
 	recreated bool   // that write follows a delete
 
+	storedVersion, storedCreated uint64 // as a write by filter has found them; 0: none has
+
 	claims    []string // its keys in collection.claims
 	evaluated bool
 	value     *api.Document // the result of items; nil: the document does not exist
@@ -174,6 +176,8 @@ func (tx *Tx) valueLocked(ctx context.Context, c *collection, p *pendingDoc, bas
 	d := &api.Document{ID: p.id, Version: 1, CreatedAt: uint64(provisional), UpdatedAt: uint64(provisional)}
 	if base != nil {
 		d.CreatedAt, d.Version = base.CreatedAt, base.Version+1
+	} else if p.storedVersion != 0 {
+		d.CreatedAt, d.Version = p.storedCreated, p.storedVersion+1
 	}
 	switch {
 	case !derives && (last.Op == api.OpPut || last.Op == api.OpInsert):
