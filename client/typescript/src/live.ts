@@ -41,6 +41,8 @@ interface Member {
 export class LiveQuery<R> implements AsyncIterable<LiveSnapshot<R>> {
   private readonly member: Member;
   private readonly signal: AbortSignal | undefined;
+  /** The set's `discardedUntil` when the query lost its last subscriber. The set does not know such a query. */
+  private idleSince: Timestamp;
   private readonly abort = (): void => this.set.fail(this.member, this.signal?.reason);
 
   /** @internal */
@@ -51,10 +53,12 @@ export class LiveQuery<R> implements AsyncIterable<LiveSnapshot<R>> {
   ) {
     this.member = { request, listeners: new Set(), current: initial, fresh: false };
     this.signal = signal;
+    this.idleSince = set.discardedUntil;
   }
 
   /** A new object whenever the time advances. Documents that have not changed keep their identity. */
   get current(): LiveSnapshot<R> | undefined {
+    if (this.member.listeners.size === 0 && this.idleSince !== this.set.discardedUntil) return undefined;
     return this.member.current as LiveSnapshot<R> | undefined;
   }
 
@@ -76,6 +80,7 @@ export class LiveQuery<R> implements AsyncIterable<LiveSnapshot<R>> {
       if (!listeners.delete(call) || listeners.size > 0) return;
       this.signal?.removeEventListener("abort", this.abort);
       this.set.remove(this.member);
+      this.idleSince = this.set.discardedUntil;
     };
   };
 

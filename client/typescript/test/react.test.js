@@ -266,6 +266,42 @@ test("pages stay live, and stay visible while the next one loads", async (t) => 
   await view.shows("d4=4 d3=3 true");
 });
 
+test("an optimistic delete does not hide the next page", async (t) => {
+  for (const n of [1, 2, 3, 4]) await db.collection("shortened").put(`d${n}`, { n });
+  let mutation;
+  function View() {
+    const { data, hasMore, query } = idb.usePaginatedQuery({ collection: "shortened" }, { pageSize: 2 });
+    mutation = idb.useMutation(() => gate().opened, {
+      optimistic: (cache) => cache.update(query, (all) => all.slice(1)),
+    });
+    return `${show(data)} ${hasMore}`;
+  }
+  const view = render(t, h(View));
+  await view.shows("d1=1 d2=2 true");
+  mutation.mutate();
+  await view.shows("d2=2 d3=3 true");
+});
+
+test("a live query without subscribers forgets the result of the previous user", async (t) => {
+  const secured = await startNode();
+  t.after(secured.stop);
+  const ada = { user: "ada", password: "a test password" };
+  const file = `${secured.directory}/password`;
+  writeFileSync(file, ada.password);
+  await run(IDB, ["user", "create", "ada", "--role=admin", "--password-file", file, "--addr", secured.url]);
+  const client = new Client(secured.url, ada);
+  t.after(() => client.close());
+  await client.collection("notes").put("a", { n: 1 });
+  const live = client.collection("notes").live({});
+  await live.ready();
+  assert.equal(show(live.current.documents), "a=1");
+  client.logout();
+  assert.equal(live.current, undefined);
+  await client.login(ada);
+  await live.ready();
+  assert.equal(show(live.current.documents), "a=1");
+});
+
 test("a write wakes only the hooks that it affects", async (t) => {
   const store = new Store(db);
   const seen = { a: [], b: [] };

@@ -60,9 +60,11 @@ Examples:
 func (a *app) export(c *cli.Context) error {
 	names, folder := c.Args().Slice(), c.String("folder")
 	e := transfer.Exporter{Console: a.console(), Format: c.String("format"), Metadata: c.Bool("metadata")}
-	if f := c.String("fields"); f != "" {
-		e.Fields = strings.Split(f, ",")
+	fields, invalid := fieldList(c, "fields")
+	if invalid != nil {
+		return invalid
 	}
+	e.Fields = fields
 	switch {
 	case !slices.Contains(transfer.ExportFormats, e.Format):
 		return exit.Usagef("idb export: --format %q: choose %s", e.Format, strings.Join(transfer.ExportFormats, ", "))

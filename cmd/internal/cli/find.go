@@ -117,6 +117,18 @@ func queryWord(text, what, example string) (any, error) {
 	return raw, nil
 }
 
+// fieldList reads a flag that lists fields. It rejects MongoDB's notation, which would name fields that do not exist.
+func fieldList(c *cli.Context, flag string) ([]string, error) {
+	text := c.String(flag)
+	if text == "" {
+		return nil, nil
+	}
+	if text[0] == '{' && strings.Contains(text, ":") {
+		return nil, exit.Usagef("%s: --%s takes names such as country,age, not a document", c.Command.HelpName, flag)
+	}
+	return strings.Split(text, ","), nil
+}
+
 // queryOptions are the read options of a query, and where its cost goes.
 func queryOptions(c *cli.Context) ([]client.ReadOption, *client.Cost, error) {
 	opts, err := readOptions(c)
@@ -127,8 +139,12 @@ func queryOptions(c *cli.Context) ([]client.ReadOption, *client.Cost, error) {
 		opts = append(opts, client.Bare()) // the fields are all that is printed
 	}
 	for name, option := range map[string]func(...string) client.ReadOption{"sort": client.Sort, "fields": client.Fields} {
-		if v := c.String(name); v != "" {
-			opts = append(opts, option(strings.Split(v, ",")...))
+		fields, err := fieldList(c, name)
+		if err != nil {
+			return nil, nil, err
+		}
+		if fields != nil {
+			opts = append(opts, option(fields...))
 		}
 	}
 	switch most := c.Duration("stale"); {

@@ -46,6 +46,15 @@ func strictJSON(text string) string {
 	return relaxedToken.ReplaceAllStringFunc(text, strictToken)
 }
 
+// strictID converts a word such as ObjectId("…") to the ID of the command line. Other words stay as they are.
+func strictID(word string) string {
+	call := relaxedToken.FindStringSubmatch(word)
+	if call == nil || call[0] != word || constructors[call[1]] == "" {
+		return word
+	}
+	return ":" + strictCall(word)
+}
+
 func strictToken(token string) string {
 	switch token[0] {
 	case '"':

@@ -161,7 +161,7 @@ func shellWords(text string) (words []string, whole bool, err error) {
 			if end < 0 {
 				end = len(text)
 			}
-			words = append(words, text[:end])
+			words = append(words, strictID(text[:end]))
 		}
 		text = text[end:]
 	}

@@ -124,3 +124,20 @@ func TestShellReadsMuch(t *testing.T) {
 		t.Errorf("exit code %d, read %d times: %s", code, n, errOut)
 	}
 }
+
+// The notation of mongosh in an ID, a sort or a projection is never taken for a name.
+func TestShellNotationOutsideFilters(t *testing.T) {
+	t.Parallel()
+	_, addr := devCluster(t)
+	env := []string{"IDB_ADDR=" + addr}
+	const id = `ObjectId("507f1f77bcf86cd799439011")`
+	script := "put c " + id + " {n: 1}\nbegin\nupdate c " + id + " {$inc: {n: 1}}\ncommit\ncount c {_id: " + id + ", n: 2}\n"
+	if code, out, errOut := runCLI(t, script, env, "shell"); code != exit.OK || !strings.HasSuffix(out, "\n1\n") {
+		t.Errorf("exit %d: %s%s", code, out, errOut)
+	}
+	for _, command := range []string{"find c --sort {n: -1}", "find c --fields {n: 1}", "export c --format csv --fields {n: 1}"} {
+		if _, out, errOut := runCLI(t, command, env, "shell"); !strings.Contains(errOut, "not a document") {
+			t.Errorf("%s: %s%s", command, out, errOut)
+		}
+	}
+}

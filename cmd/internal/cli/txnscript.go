@@ -212,6 +212,9 @@ func (s *scriptReader) word(r rune) (scriptWord, error) {
 	}
 	w := s.rest[:end]
 	s.rest = s.rest[end:]
+	if s.relaxed {
+		w = strictID(w)
+	}
 	return scriptWord{text: w}, nil
 }
 

@@ -2,7 +2,7 @@
 
 import { useCallback, useMemo, useState } from "react";
 import type { Document, Stored } from "../index.js";
-import { type QueryState, useQuery } from "./hooks.js";
+import { type QueryState, useQuery, useStore } from "./hooks.js";
 import { keyOf, type Query, type SkipToken, skipToken } from "./query.js";
 
 export interface PaginatedState<T> extends QueryState<readonly Stored<T>[] | undefined> {
@@ -38,7 +38,9 @@ export function usePaginatedQuery<T = Document>(
   if (next.data && shown !== wanted) setState({ key, shown: wanted, wanted });
 
   const data = useMemo(() => current.data?.slice(0, shown), [current.data, shown]);
-  const hasMore = (current.data?.length ?? 0) > shown;
+  const store = useStore();
+  const length = query && current.data ? Math.max(current.data.length, store.storedLength(keyOf(query))) : 0;
+  const hasMore = length > shown;
   const loadMore = useCallback(() => {
     if (hasMore) setState({ key, shown, wanted: shown + pageSize });
   }, [hasMore, key, shown, pageSize]);

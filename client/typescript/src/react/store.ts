@@ -8,7 +8,10 @@ type Edit = (documents: Documents) => Documents;
 /** The query results that a mutation can change until the database confirms or rejects it. */
 export interface OptimisticCache {
   /** Shows `edit(documents)` as the result of a query, if it is loaded. `edit` must be pure: it can run often. */
-  update<T>(query: Query<T> | Preloaded<T>, edit: (documents: readonly Stored<T>[]) => readonly Stored<T>[]): void;
+  update<T>(
+    query: Query<T> | Preloaded<T> | undefined,
+    edit: (documents: readonly Stored<T>[]) => readonly Stored<T>[],
+  ): void;
 }
 
 interface Entry {
@@ -101,6 +104,11 @@ export class Store {
     return entry.view.documents;
   }
 
+  /** The number of a query's documents without the optimistic edits. */
+  storedLength(key: string): number {
+    return this.#base(key)?.documents.length ?? 0;
+  }
+
   /** Runs a write. Its optimistic edits are shown until the results include it, or until it fails. */
   async mutate<R>(run: () => Promise<R>, optimistic: (cache: OptimisticCache) => void): Promise<R> {
     const write: PendingWrite = { before: new Map(), edits: [], discardedUntil: this.client.liveSet.discardedUntil };
@@ -109,6 +117,7 @@ export class Store {
     }
     optimistic({
       update(query, edit) {
+        if (!query) return; // It is skipped.
         const key = keyOf(query);
         if (write.before.has(key)) write.edits.push({ key, edit: edit as unknown as Edit });
       },

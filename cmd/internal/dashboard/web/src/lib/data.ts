@@ -105,7 +105,7 @@ export function toJSON(typed: string, subject: string): string {
 
 /** Reads a sort or a projection: "a,-b", or a document with the values 1 and minus. fieldsMember rejects other documents. */
 export function fieldNames(typed: string, minus: number): string[] {
-  const text = typed.trim()
+  const text = typed.trim().replace(/^[^{].*:\s*-?[01]$/, '{$&}')
   if (!text.startsWith('{')) return text.split(',').map((name) => name.trim()).filter(Boolean)
   try {
     const fields = Object.entries(JSON.parse(strict(text)))

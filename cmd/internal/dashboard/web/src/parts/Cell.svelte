@@ -26,6 +26,7 @@
   let button = $state<HTMLButtonElement>()
   const update = $derived(`{"$set":{${JSON.stringify(field)}:${strict(text)}}}`)
   const newType = $derived(typeOfText(text))
+  const changesType = $derived(Boolean(storedType && newType) && newType !== storedType)
 
   /** Returns nothing for a text that is not a value. */
   function typeOfText(json: string): string {
@@ -73,12 +74,13 @@
       class="mono" aria-label="Value of {field}, as JSON" placeholder={'"text", 5 or {a: 1}'} required
       bind:value={text} onkeydown={(e) => e.key === 'Escape' && close()} {@attach (input) => input.focus()}
     />
-    <button class="main" disabled={busy}>Save</button>
+    <button class="main" disabled={busy || changesType}>Save</button>
+    {#if changesType}<button type="button" disabled={busy} onclick={(e) => attempt(e, save)}>Save as {newType}</button>{/if}
     <button type="button" onclick={close}>Cancel</button>
     <Command text={about('update', [collection, id, update], ['--if-version', String(version)])} />
   </form>
   {#if text && !newType}<p class="muted small">Put text in quotes.</p>
-  {:else if storedType && newType && newType !== storedType}<p class="small">This changes the type from {storedType} to {newType}.</p>{/if}
+  {:else if changesType}<p class="small">This changes the type from {storedType} to {newType}.</p>{/if}
 {:else}
   <button class="value clip" title="Edit {field}" bind:this={button} onclick={(e) => attempt(e, edit)}>{shown}</button>
 {/if}

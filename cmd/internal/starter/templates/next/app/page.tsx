@@ -17,7 +17,7 @@ export default async function Page(): Promise<ReactNode> {
     const preloaded = await db.asUser({ token }, (db) => preload(db, myLists));
     return <App databaseUrl={databaseUrl} loginUrl={loginUrl} token={token} preloaded={preloaded} />;
   } catch (error) {
-    if (error instanceof AuthError) return <Welcome loginUrl={loginUrl} error={error.message} />;
+    if (error instanceof AuthError) return <Welcome loginUrl={loginUrl} error="Your login has ended." />;
     throw error;
   }
 }
