@@ -27,7 +27,7 @@ export interface Mutation<A extends unknown[], R> {
  */
 export function useMutation<A extends unknown[], R extends Committed>(
   write: (...args: A) => Promise<R>,
-  options: MutationOptions<NoInfer<A>>,
+  options: NoInfer<MutationOptions<A>>,
 ): Mutation<A, R>;
 export function useMutation<A extends unknown[], R>(write: (...args: A) => Promise<R>): Mutation<A, R>;
 export function useMutation<A extends unknown[], R>(

@@ -51,7 +51,11 @@ export function documentQuery<T = Document>(collection: string, id: IdOf<T>): Qu
 }
 
 /** Runs a query once. `useQuery` renders the result at once, and then receives only its changes. */
-export async function preload<T>(db: Client, query: Query<T>, options: CallOptions = {}): Promise<Preloaded<T>> {
+export async function preload<T = Document>(
+  db: Client,
+  query: Query<T>,
+  options: CallOptions = {},
+): Promise<Preloaded<T>> {
   const { collection, filter, ...shape } = query;
   // Unlike the result of a find, a live result has a digest from which a subscription can resume.
   const live = db.collection<T>(collection).live(filter, shape);

@@ -220,7 +220,7 @@
       <table>
         <thead><tr>{#each columns as c (c)}<th class={[isNumber(answer.documents[0][c]) && 'num']}>{c}</th>{/each}</tr></thead>
         <tbody>
-          {#each answer.documents as d, i (i)}
+          {#each answer.documents as d, i (idOf(d) ?? i)}
             <tr class={[!aggregated && open === idOf(d) && 'picked']}>
               {#each columns as c (c)}
                 {const v = $derived(Object.hasOwn(d, c) ? d[c] : undefined)}
