@@ -1,6 +1,6 @@
 // Calls that must compile.
-import type { Client } from "../src/index.js";
-import { preload, useMutation, usePaginatedQuery } from "../src/react/index.js";
+import type { Client } from "impossibledb";
+import { preload, useMutation, usePaginatedQuery } from "impossibledb/react";
 
 export function useInferredTypes(db: Client): void {
   const { query } = usePaginatedQuery({ collection: "items" }, { pageSize: 2 });
