@@ -1,89 +1,107 @@
 package engine
 
 import (
-	"slices"
+	"context"
+	"fmt"
+	"math/rand/v2"
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/fsm/testutil"
+	"github.com/impossibledb/idb/placement"
+	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/session"
 )
 
-// A loop that moves each document to the end of its query's order visits each once.
-func TestPagesIgnoreLaterWrites(t *testing.T) {
-	c := newOrderedCluster(t, 3, api.CollectionOptions{})
-	c.insert(0, "1", "2", "3", "4")
-	tx := c.session(0).Begin(session.Options{})
-	write := func(id, body string) {
-		if _, err := tx.Write(t.Context(), "log", api.WriteItem{Op: api.OpPut, ID: id, Body: routertest.Value(t, body)}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	write("0", `{"rank":1}`)
-	var visited []string
-	req := api.FindRequest{Collection: "log", Sort: routertest.Value(t, `{"rank":1}`), MaxDocs: 2}
-	for more := true; more && len(visited) < 20; {
-		page, err := tx.Query(t.Context(), req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, d := range page.Docs {
-			visited = append(visited, d.ID)
-			write(d.ID, `{"rank":2}`)
-		}
-		req.Cursor, more = page.Cursor, len(page.Cursor) > 0
-	}
-	if !slices.Equal(visited, []string{"1", "2", "3", "4", "0"}) {
-		t.Errorf("visited %v", visited)
-	}
+// carrying counts the writes that the queries of a transaction carry.
+type carrying struct {
+	*backend
+	writes int
 }
 
-func TestOwnWritesKeepCreationTime(t *testing.T) {
-	c := newOrderedCluster(t, 3, api.CollectionOptions{})
-	c.insert(0, "1", "2")
-	byCreation := api.FindRequest{Collection: "log", Sort: routertest.Value(t, `{"_createdAt":1,"_id":1}`)}
-	stored, _, err := c.Find(t.Context(), "n1", &byCreation)
-	if err != nil {
-		t.Fatal(err)
-	}
-	tx := c.session(0).Begin(session.Options{})
-	if _, err := tx.Write(t.Context(), "log", api.WriteItem{Op: api.OpPut, ID: "1", Body: routertest.Value(t, `{}`)}); err != nil {
-		t.Fatal(err)
-	}
-	update := api.FindRequest{Collection: "log", Filter: routertest.Value(t, `{}`), Update: routertest.Value(t, `{"$inc":{"visits":1}}`)}
-	for range 2 {
-		if _, err := tx.WriteWhere(t.Context(), &session.FilterWrite{Query: update}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	page, err := tx.Query(t.Context(), byCreation)
-	follows := func(own, was api.Document) bool {
-		return own.CreatedAt == was.CreatedAt && own.Version == was.Version+1
-	}
-	if err != nil || !slices.EqualFunc(page.Docs, stored, follows) {
-		t.Errorf("the transaction sees %v for %v: %v", page.Docs, stored, err)
-	}
+func (b *carrying) Find(ctx context.Context, req *api.FindRequest) (api.FindPage, error) {
+	b.writes += len(req.Own)
+	return b.backend.Find(ctx, req)
 }
 
-// The document that a write by filter returns has the stored version and times, also in the reply to a retry.
-func TestReturnedDocumentIsStored(t *testing.T) {
-	for _, recorded := range []bool{false, true} {
-		c := newOrderedCluster(t, 3, api.CollectionOptions{})
-		for _, update := range []string{`{"$set":{"n":1}}`, `{"$set":{"n":2}}`, `{"$set":{"n":2}}`} {
-			query := api.FindRequest{Filter: routertest.Value(t, `{"_id":"a"}`), Update: routertest.Value(t, update), Upsert: true}
-			req := api.SessionWriteRequest{Collection: "log", Where: &api.WriteWhere{Query: query, Return: uint8(session.ReturnNew)}}
-			if recorded {
-				req.RequestID = c.session(0).Begin(session.Options{}).ID()
+func newCarrying(c *FakeCluster) *carrying {
+	return &carrying{backend: &backend{s: Component[*Engine](c.Nodes["n1"].Router).NewSession(nil)}}
+}
+
+func TestUpsertsCarryFewWrites(t *testing.T) {
+	const keys = 200
+	for _, key := range []string{`%d`, `"k%d"`} {
+		c := NewFakeCluster(t, 1, 2)
+		c.Put("n1", "c", "first", M{})
+		b := newCarrying(c)
+		tx := session.Begin(b, session.Options{})
+		for i := range 2 * keys {
+			filter := Value(t, fmt.Sprintf(`{"tenant":1,"sku":`+key+`}`, i%keys))
+			upsert := api.FindRequest{Collection: "c", Filter: filter, Update: Value(t, `{"$inc":{"n":1}}`), Upsert: true, Limit: 1}
+			if _, err := tx.WriteWhere(t.Context(), &session.FilterWrite{Query: upsert}); err != nil {
+				t.Fatal(err)
 			}
-			for range 2 {
-				reply, e := c.session(0).SessionWrite(t.Context(), &req)
-				stored, _, err := c.Find(t.Context(), "n1", &api.FindRequest{Collection: "log"})
-				if e != nil || err != nil {
-					t.Fatal(e, err)
+		}
+		if _, err := tx.Commit(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if ids, _, _ := c.All(t, &api.FindRequest{Collection: "c", Filter: Value(t, `{"n":2}`)}); len(ids) != keys || b.writes > 5*keys {
+			t.Errorf("%d documents, and the queries carried %d writes", len(ids), b.writes)
+		}
+	}
+}
+
+// A query with an equality has the result of the same query inside $and, which carries all writes.
+func TestIndexedWritesGiveTheSameResults(t *testing.T) {
+	rng := rand.New(rand.NewPCG(testutil.Seed(t), 0))
+	pick := func(choices ...string) string { return choices[rng.IntN(len(choices))] }
+	scalar := func() string {
+		return pick(`1`, `1.0`, `{"$numberDecimal":"1.00"}`, `2`, `2.5`, `{"$numberDecimal":"2.5"}`, `"a"`, `"A"`, `{"$symbol":"a"}`, `true`, `null`)
+	}
+	value := func() string {
+		return fmt.Sprintf(pick(`%[1]s`, `%[1]s`, `[%s,%s]`, `[[%s],%s]`, `{"x":%[1]s}`, `[{"x":%s},{"x":[%s]}]`), scalar(), scalar())
+	}
+	for _, collation := range []string{"", `{"locale":"en","strength":2}`} {
+		c := NewFakeCluster(t, 1, 2)
+		b := newCarrying(c)
+		if collation != "" {
+			if _, e := b.s.Alter(t.Context(), &api.AlterRequest{Name: "c", Action: api.AlterCreate, RequestID: c.RequestID()}); e != nil {
+				t.Fatal(e)
+			}
+			policy := api.PolicyChange{Kind: api.PolicyCollation, Body: Value(t, collation)}
+			c.Place(placement.Command{SetPolicy: &placement.SetPolicy{Request: c.RequestID(), Collection: "c", Change: policy}})
+			if b.s.DefaultCollation("c") == nil {
+				t.Fatal("the collection has no default collation")
+			}
+		}
+		for i := range 40 {
+			c.One("n1", "c", api.WriteItem{Op: api.OpPut, ID: fmt.Sprint(i), Body: Value(t, `{"v":`+value()+`}`)})
+		}
+		tx := session.Begin(b, session.Options{})
+		for range testutil.Rounds(2000, 300) {
+			item := api.WriteItem{Op: api.OpPut, ID: fmt.Sprint(rng.IntN(80)), Body: Value(t, `{"v":`+value()+`}`)}
+			switch rng.IntN(5) {
+			case 0:
+				item.Op, item.Body = api.OpDelete, nil
+			case 1:
+				item.Op, item.Body = api.OpUpsert, Value(t, `{"$set":{"v":`+value()+`}}`)
+			}
+			if _, err := tx.Write(t.Context(), "c", item); err != nil {
+				t.Fatal(err)
+			}
+			filter := fmt.Sprintf(pick(`{"v":%[1]s}`, `{"v.x":%[1]s}`, `{"v":{"$eq":%[1]s}}`, `{"v.0":%[1]s}`, `{"_id":"%[2]d","v":%[1]s}`), scalar(), rng.IntN(80))
+			req := api.FindRequest{Collection: "c", Sort: Value(t, pick(`{"_id":1}`, `{"_id":-1}`)), Limit: uint64(rng.IntN(3))}
+			var results [2]string
+			for i, text := range []string{filter, `{"$and":[` + filter + `]}`} {
+				req.Filter = Value(t, text)
+				page, err := tx.Query(t.Context(), req)
+				if err != nil {
+					t.Fatal(err)
 				}
-				if got, want := reply.Doc, stored[0]; got.Version != want.Version || got.CreatedAt != want.CreatedAt || got.UpdatedAt != want.UpdatedAt {
-					t.Errorf("%s returns %v, and stores %v", update, got, want)
-				}
+				results[i] = fmt.Sprint(page.Docs)
+			}
+			if results[0] != results[1] {
+				t.Fatalf("%s with the collation %q:\n%s, want\n%s", filter, collation, results[0], results[1])
 			}
 		}
 	}

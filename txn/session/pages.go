@@ -56,7 +56,7 @@ func (tx *Tx) pageLocked(ctx context.Context, op string, req api.FindRequest) (c
 		q = nil
 		cur, err = tx.openLocked(ctx, op, req)
 	case q.evicted:
-		err = reject(tx.backend, api.CodeTooManyItems, c.op(op, ""), "the transaction has too many unfinished queries (read each to its end, or give it a limit)")
+		err = reject(tx.backend, api.CodeTooManyItems, c.op(op, ""), "the transaction has too many unfinished queries (read each to its end)")
 	default:
 		cur = &Cursor{tx: tx, c: c, op: op, req: req}
 		err = cur.resumeLocked(ctx, q.own)

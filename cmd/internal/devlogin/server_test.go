@@ -38,7 +38,8 @@ func TestRequests(t *testing.T) {
 	}{
 		{"page", "GET", "localhost:7404/login", "", "", 200, "<form"},
 		{"token", "POST", "127.0.0.1:7404/token", "user=ada", "", 200, "eyJ"},
-		{"redirect", "POST", "[::1]/login?redirect_uri=http://localhost:3000/a&state=x%26y", "user=ada", "", 303, "http://localhost:3000/a#state=x%26y&token=eyJ"},
+		{"redirect", "POST", "[::1]/login?redirect_uri=http://localhost:3000/a&state=x%26y", "user=ada", "", 303,
+			"http://localhost:3000/a#state=x%26y&token=eyJ"},
 		{"logout", "GET", "localhost/logout?redirect_uri=http://localhost:3000/", "", "", 303, "http://localhost:3000/"},
 		{"markup", "POST", "localhost/login", "user=<b>ada", "", 200, "&lt;b&gt;ada"},
 		{"no name", "POST", "localhost/login", "user=+", "", 400, "1 to 64"},

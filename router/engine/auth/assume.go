@@ -37,7 +37,7 @@ func (r *Authorizer) Assume(v *placement.View, caller *Principal, req *api.Acces
 	}
 	switch {
 	case user == nil:
-		return nil, api.Refuse(api.CodeNotFound, "user %.130q does not exist or is not active (name another one, as PROVIDER:USER for a token, or its roles)", q.User)
+		return nil, api.Refuse(api.CodeNotFound, "user %.130q does not exist or is not active (name another one, PROVIDER:USER, or its roles)", q.User)
 	case len(q.Groups) > 0 && (known || len(q.Roles) > 0):
 		return nil, api.Refuse(api.CodeBadRequest, "groups give roles only to a provider's user, and not together with roles")
 	}

@@ -88,7 +88,10 @@ test("the tutorial with FastAPI", async (t) => {
   assert.deepEqual(await search(other), []);
   assert.equal((await fetch(`${APP}/api/lists`)).status, 401);
   assert.equal((await fetch(`${APP}/api/lists`, { headers: { Cookie: "lists-token=a.b.c" } })).status, 401);
+  const secondTab = await reader.people.Ada.browser.open(APP);
+  await secondTab.getByRole("status").getByText("Live").waitFor();
   await reader.act("Ada clicks **Log out**, and sees `Log in`.");
+  await secondTab.getByRole("button", { name: "Log in" }).waitFor();
   reader.assertNoFaults();
 });
 

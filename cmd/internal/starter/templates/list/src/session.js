@@ -2,6 +2,9 @@
 
 const COOKIE = "lists-token";
 
+// A logout also ends the other tabs. Next.js loads this file on its server too.
+globalThis.window?.addEventListener("storage", ({ key }) => key === "logout" && location.reload());
+
 /** @param {string} loginUrl */
 export function logIn(loginUrl) {
   const state = crypto.randomUUID();
@@ -27,6 +30,7 @@ export function finishLogin() {
 /** @param {string} loginUrl */
 export function logOut(loginUrl) {
   setCookie("", 0);
+  localStorage.setItem("logout", crypto.randomUUID());
   location.assign(`${loginUrl}/logout?${new URLSearchParams({ redirect_uri: `${location.origin}/` })}`);
 }
 
