@@ -185,7 +185,10 @@ func TestTimesOfOwnWrite(t *testing.T) {
 		newest := api.FindRequest{Collection: "log", Filter: routertest.Value(t, filter), Sort: routertest.Value(t, `{"_updatedAt":-1,"_id":1}`), Limit: 1}
 		page, err := tx.Query(t.Context(), newest)
 		if ids := routertest.IdsOf(page.Docs); err != nil || !slices.Equal(ids, []string{"0"}) {
-			t.Errorf("the newest of %s is %v: %v", filter, ids, err)
+			t.Fatalf("the newest of %s is %v: %v", filter, ids, err)
+		}
+		if at := page.Docs[0].UpdatedAt; at != own.UpdatedAt {
+			t.Errorf("the time has changed from %d to %d", own.UpdatedAt, at)
 		}
 	}
 }

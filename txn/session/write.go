@@ -25,6 +25,7 @@ type pendingDoc struct {
 	recreated bool   // that write follows a delete
 
 	storedVersion, storedCreated uint64 // as a write by filter has found them; 0: none has
+	provisional                  uint64 // its time until the commit, the same in every read; 0: not chosen yet
 
 	claims    []string // its keys in collection.claims
 	evaluated bool
@@ -169,11 +170,13 @@ func (tx *Tx) valueLocked(ctx context.Context, c *collection, p *pendingDoc, bas
 		}
 		base, _ = c.reads.get(p.id)
 	}
-	provisional := tx.readAt
-	if provisional == 0 {
-		provisional = tx.backend.Clock().Now().Soon()
+	if p.provisional == 0 {
+		p.provisional = uint64(tx.readAt)
 	}
-	d := &api.Document{ID: p.id, Version: 1, CreatedAt: uint64(provisional), UpdatedAt: uint64(provisional)}
+	if p.provisional == 0 {
+		p.provisional = uint64(tx.backend.Clock().Now().Soon())
+	}
+	d := &api.Document{ID: p.id, Version: 1, CreatedAt: p.provisional, UpdatedAt: p.provisional}
 	if base != nil {
 		d.CreatedAt, d.Version = base.CreatedAt, base.Version+1
 	} else if p.storedVersion != 0 {
