@@ -145,9 +145,22 @@ func TestTimeIndexInTransaction(t *testing.T) {
 	c := newOrderedCluster(t, 3, api.CollectionOptions{})
 	c.insert(0, "1", "2", "3")
 	c.CreateIndex(t, "log", routertest.By("_updatedAt"))
+	// Documents of one millisecond are ordered by ID, so the transactions begin in a later one.
+	now := func() int64 {
+		item := api.WriteItem{Op: api.OpPut, ID: "tick", Body: routertest.Value(t, `{}`)}
+		return hlc.Timestamp(c.One("n1", "ticks", item).Time).Millis()
+	}
+	for inserted, tries := now(), 0; now() == inserted; tries++ {
+		if tries == 100_000 {
+			t.Fatal("the clock does not advance")
+		}
+	}
 	var results [][]string
 	for _, hint := range []string{api.Natural, "_updatedAt_1"} {
 		tx := c.session(1).Begin(session.Options{})
+		if _, err := tx.Get(t.Context(), "log", "1"); err != nil { // so both writes have the read timestamp
+			t.Fatal(err)
+		}
 		for _, id := range []string{"2", "4"} {
 			if _, err := tx.Write(t.Context(), "log", api.WriteItem{Op: api.OpPut, ID: id, Body: routertest.Value(t, `{}`)}); err != nil {
 				t.Fatal(err)
@@ -164,7 +177,7 @@ func TestTimeIndexInTransaction(t *testing.T) {
 		}
 		c.One("n1", "log", api.WriteItem{Op: api.OpDelete, ID: "5"})
 	}
-	if !slices.Equal(results[0], results[1]) {
+	if !slices.Equal(results[0], results[1]) || !slices.Equal(results[0][:2], []string{"2", "4"}) {
 		t.Errorf("without and with the index: %v", results)
 	}
 }
