@@ -66,6 +66,38 @@ func TestFenceWaitsForBytes(t *testing.T) {
 	}
 }
 
+// slowTarget takes longer for each step of a move than an idle cluster may take for a handover.
+type slowTarget struct{ *FakeHost }
+
+func (s slowTarget) Call(ctx context.Context, to placement.NodeID, kind api.Kind, body []byte) ([]byte, error) {
+	if kind == api.KindGroupMove && !router.Pause(ctx, movePatience+100*time.Millisecond) {
+		return nil, ctx.Err()
+	}
+	return s.FakeHost.Call(ctx, to, kind, body)
+}
+
+// Overload is a reason to add shard groups, so it must not abort their moves.
+func TestMoveWithSlowCommits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := NewFakeCluster(t, 2, 2)
+		from := c.Places.View().Owner(0)
+		c.Groups[from].SetLeader("n1")
+		c.Groups[3-from].SetLeader("n2")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		c.Nodes["n1"].Router.Opts.Peers = slowTarget{c.Nodes["n1"]}
+		var bg sync.WaitGroup
+		defer bg.Wait()
+		defer cancel()
+		for _, n := range c.Nodes {
+			bg.Go(func() { Component[*jobs.Runner](n.Router).Run(ctx) })
+		}
+		c.Place(placement.Command{StartMoves: &placement.StartMoves{Request: c.RequestID(), Moves: []placement.MoveOrder{{Partition: 0, To: 3 - from}}}})
+		if _, err := c.Nodes["n1"].Places.WaitFor(ctx, func(v *placement.View) bool { return v.Owner(0) != from }); err != nil {
+			t.Errorf("the partition does not move: %+v", c.Places.View().MoveOf(0))
+		}
+	})
+}
+
 // The moves of a node take turns: each waits for the step of another and for the rest after it.
 // A step that hangs keeps the others waiting for longestTurn.
 func TestMovesTakeTurns(t *testing.T) {
