@@ -2,10 +2,12 @@ package engine
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -35,6 +37,46 @@ func TestPagesIgnoreLaterWrites(t *testing.T) {
 	}
 	if !slices.Equal(visited, []string{"1", "2", "3", "4", "0"}) {
 		t.Errorf("visited %v", visited)
+	}
+}
+
+// Equal queries keep their own writes. Abandoned ones evict the oldest only if they keep many replaced versions.
+func TestUnfinishedQueries(t *testing.T) {
+	const textBytes = 8 << 20
+	c := newOrderedCluster(t, 3, api.CollectionOptions{})
+	c.Nodes["n1"].Router.Opts.MaxDocument = 2 * textBytes
+	c.insert(0, "1", "2")
+	tx := c.session(0).Begin(session.Options{})
+	write := func(op api.WriteOp, body string) {
+		if _, err := tx.Write(t.Context(), "log", api.WriteItem{Op: op, ID: "3", Body: routertest.Value(t, body)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	query := func(cursor []byte) (api.FindPage, error) {
+		return tx.Query(t.Context(), api.FindRequest{Collection: "log", Sort: routertest.Value(t, `{"n":1}`), MaxDocs: 2, Cursor: cursor})
+	}
+	begin := func() []byte {
+		page, err := query(nil)
+		if err != nil || len(page.Cursor) == 0 {
+			t.Fatal("no further page", err)
+		}
+		return page.Cursor
+	}
+	write(api.OpPut, `{"n":1}`)
+	small, evicted := begin(), begin()
+	write(api.OpPut, `{"n":2,"text":"`+strings.Repeat("x", textBytes)+`"}`)
+	for range txn.MaxBytes/textBytes + 1 {
+		begin()
+	}
+	if page, err := query(small); err != nil || len(page.Docs) != 1 || len(page.Docs[0].Body) > 100 {
+		t.Fatalf("the first query does not end with its own version: %d documents, %v", len(page.Docs), err)
+	}
+	for range txn.MaxBytes/textBytes + 1 {
+		write(api.OpUpdate, `{"$inc":{"n":1}}`)
+		begin()
+	}
+	if _, err := query(evicted); api.CodeOf(err) != api.CodeTooManyItems {
+		t.Errorf("the oldest query continues with %v", err)
 	}
 }
 

@@ -8,5 +8,6 @@ const (
 	queryUnbound      = false
 	releasedValueHeld = false
 	ownIndexStale     = false
+	pagesSeeWrites    = false
 	missingUnread     = false
 )

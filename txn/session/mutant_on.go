@@ -9,5 +9,6 @@ var (
 	queryUnbound      = mutant.On(mutant.QueryUnbound)
 	releasedValueHeld = mutant.On(mutant.ReleasedValueHeld)
 	ownIndexStale     = mutant.On(mutant.OwnIndexStale)
+	pagesSeeWrites    = mutant.On(mutant.PagesSeeWrites)
 	missingUnread     = mutant.On(mutant.MissingUnread)
 )

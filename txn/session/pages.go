@@ -19,23 +19,25 @@ type pagedQuery struct {
 	evicted    bool   // own was dropped
 }
 
-// pagedQueries are the unfinished queries of a collection.
+// pagedQueries are the unfinished queries of a transaction.
 type pagedQueries struct {
 	byCursor map[string]*pagedQuery
 	keeping  []*pagedQuery // those that have had writes, oldest first
+	users    map[*byte]int // of each body, by its address: queries share those that were not written in between
 	writes   int
+	bytes    int
 }
 
 // add counts a new query, and evicts the oldest ones that no longer fit.
-func (all *pagedQueries) add(q *pagedQuery) {
+func (all *pagedQueries) add(q *pagedQuery, maxBytes int) {
 	if all.byCursor == nil {
-		all.byCursor = map[string]*pagedQuery{}
+		all.byCursor, all.users = map[string]*pagedQuery{}, map[*byte]int{}
 	}
 	if len(q.own) == 0 {
 		return
 	}
-	all.writes += len(q.own)
-	for all.writes > maxPagedWrites && len(all.keeping) > 0 {
+	all.count(q, 1)
+	for (all.writes > maxPagedWrites || all.bytes > maxBytes) && len(all.keeping) > 0 {
 		all.evict(all.keeping[0])
 		all.keeping = all.keeping[1:]
 	}
@@ -43,16 +45,35 @@ func (all *pagedQueries) add(q *pagedQuery) {
 }
 
 func (all *pagedQueries) evict(q *pagedQuery) {
-	all.writes -= len(q.own)
+	all.count(q, -1)
 	q.own, q.evicted = nil, true
+}
+
+// count adds the writes of a query to the totals, or subtracts them if sign is -1.
+func (all *pagedQueries) count(q *pagedQuery, sign int) {
+	all.writes += sign * len(q.own)
+	for _, d := range q.own {
+		if len(d.Body) == 0 {
+			continue
+		}
+		body := &d.Body[0]
+		if all.users[body] == 0 {
+			all.bytes += len(d.Body)
+		}
+		all.users[body] += sign
+		if all.users[body] == 0 {
+			all.bytes -= len(d.Body)
+			delete(all.users, body)
+		}
+	}
 }
 
 // pageLocked starts a query, or continues the one that has returned its cursor.
 func (tx *Tx) pageLocked(ctx context.Context, op string, req api.FindRequest) (cur *Cursor, err error) {
 	c := tx.collectionLocked(req.Collection)
-	q := c.paged.byCursor[string(req.Cursor)]
+	q := tx.paged.byCursor[string(req.Cursor)]
 	switch {
-	case q == nil || q.evicted && q.writeCount == tx.writeCount:
+	case q == nil || pagesSeeWrites || q.evicted && q.writeCount == tx.writeCount:
 		q = nil
 		cur, err = tx.openLocked(ctx, op, req)
 	case q.evicted:
@@ -64,18 +85,18 @@ func (tx *Tx) pageLocked(ctx context.Context, op string, req api.FindRequest) (c
 	if err != nil {
 		return nil, err
 	}
-	delete(c.paged.byCursor, string(req.Cursor))
+	delete(tx.paged.byCursor, string(req.Cursor))
 	if !cur.hasNextPage() {
 		if q != nil {
-			c.paged.evict(q)
+			tx.paged.evict(q)
 		}
 		return cur, nil
 	}
 	if q == nil {
 		q = &pagedQuery{own: cur.req.Own, writeCount: tx.writeCount}
-		c.paged.add(q)
+		tx.paged.add(q, tx.maxBytes())
 	}
-	c.paged.byCursor[string(cur.page.Cursor)] = q
+	tx.paged.byCursor[string(cur.page.Cursor)] = q
 	return cur, nil
 }
 

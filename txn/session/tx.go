@@ -80,6 +80,7 @@ type Tx struct {
 	coordinator *collection             // the first one written, which has the coordinator partition
 	cursors     []*Cursor               // open ones
 	writeCount  uint32                  // orders the change events
+	paged       pagedQueries
 	items       int
 	documents   int // that count against MaxDocuments
 	bytes       int
@@ -104,7 +105,6 @@ type collection struct {
 	// indexes serve the queries on writes, by path. changed lists the writes in order, once there is one.
 	indexes map[string]*ownIndex
 	changed []*pendingDoc
-	paged   pagedQueries
 
 	// recreates says that a document was deleted and written again.
 	recreates bool
