@@ -28,6 +28,9 @@ func keyedIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body doc.
 // pendingIn is keyedIn for a version that is not committed yet, at any timestamp that it can get.
 func pendingIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body doc.Raw, times index.Pending) bool {
 	open := x.PendingKeys(keys, id, body, times)
+	if mutant.On(mutant.PendingTimesUnseen) {
+		open = nil
+	}
 	return anyKeyIn(r, keys) || open != nil && string(open.From) < r.To && r.From < string(open.To)
 }
 

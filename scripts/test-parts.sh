@@ -115,8 +115,10 @@ part_sim() { make sim; }
 # the same while partitions move
 part_sim-moves() { make sim MOVES=1 FIRST=10001 SEEDS=200; }
 
+# the same with membership rules, and with indexes of commit times
+part_sim-members() { make sim LOAD=members,times SEEDS=200; }
+
 # the same with the workloads that replace collections and restore to times of day
-part_sim-members() { make sim LOAD=members SEEDS=100; }
 part_sim-names() { make sim LOAD=replace,mongo-replace,moment SEEDS=100; }
 
 # the same with index builds, restores, resizing and idb check

@@ -76,6 +76,7 @@ const (
 	OwnReadUnbound   Name = "own-read-unbound"    // after a write, a transaction does not depend on the index ranges that it reads
 	OwnUnseen        Name = "own-unseen"          // a transaction's query does not see what the transaction has written
 	OwnIndexStale    Name = "own-index-stale"     // the index of a transaction's own writes misses a later write
+	PagesSeeWrites   Name = "pages-see-writes"    // a later page of a transaction's query sees the writes since the first
 	ReadBeforeRename Name = "read-before-rename"  // a query keeps a timestamp from before a rename that others have seen
 )
 
@@ -336,6 +337,7 @@ const (
 	IndexGoneKept      Name = "index-gone-kept"       // an entry stays when its document has the value no more
 	IndexStoredKept    Name = "index-stored-kept"     // an entry goes on storing fields as the document had them before
 	TermsUnvalidated   Name = "terms-unvalidated"     // an optimistic search does not depend on its term statistics
+	PendingTimesUnseen Name = "pending-times-unseen"  // an uncommitted version conflicts with no search of an index by time
 	TotalOutdated      Name = "total-outdated"        // the number of documents with a term stays as it was first counted
 	SearchSkipsTooMuch Name = "search-skips-too-much" // a top-k search skips documents that belong to it
 	IndexTxnUnkept     Name = "index-txn-unkept"      // transactions write no entries

@@ -63,6 +63,7 @@ var (
 	uniqueRules     = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestUnique$", seconds: 60}
 	intents         = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestIntentResolvedElsewhere$", seconds: 30}
 	simBank         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "bank"}, seconds: 60}
+	simTimes        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "times"}, seconds: 60}
 	simTargeted     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "targeted"}, seconds: 60}
 	simSchema       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "schema"}, seconds: 60}
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
@@ -110,6 +111,7 @@ var (
 	resolvedBelow   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestResolvedIsBelowPrepared$", seconds: 30}
 	writesAhead     = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestLeaderWritesAhead$", seconds: 30}
 	txQueries       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestQueriesInTransactions$", seconds: 60}
+	pagedQueries    = catcher{ring: "unit", pkg: "router/engine", run: "^TestPagesIgnoreLaterWrites$", seconds: 10}
 	ownIndex        = catcher{ring: "unit", pkg: "router/engine", run: "^TestIndexedWritesGiveTheSameResults$", seconds: 10}
 	readAfterRename = catcher{ring: "unit", pkg: "router/engine", run: "^TestReadDoesNotPrecedeRename$", seconds: 5}
 	findOwn         = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestFindOwn$", seconds: 30}
@@ -599,6 +601,8 @@ var table = []row{
 	{mutant.QueryUnbound, "a commit does not depend on what the transaction's queries have read", txQueries, `a phantom: <nil>`, 3},
 	{mutant.OwnUnseen, "a transaction's query does not see what the transaction has written", findOwn, `own documents`, 3},
 	{mutant.OwnIndexStale, "the index of a transaction's own writes misses a later write", ownIndex, `with the collation`, 1},
+	{mutant.PagesSeeWrites, "a later page of a transaction's query sees the writes since the first", pagedQueries, `visited \[`, 1},
+	{mutant.PendingTimesUnseen, "an uncommitted version conflicts with no search of an index by time", simTimes, `write skew|G2|G-single`, 20},
 	{mutant.ReadBeforeRename, "a query keeps a timestamp from before a rename that others have seen", readAfterRename, `want those of b`, 1},
 	{mutant.OldAnswersConfirm, "a read joins a confirmation that began before it", oldAnswers, `confirmed a (joined )?read`, 3},
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/cmd/internal/proof/history"
@@ -42,4 +43,12 @@ func (w *scan) changeIndex(ctx context.Context, c *client.Collection, rng *rand.
 // byValue is a filter that an index by v serves, and that asks for the same documents.
 func byValue(filter client.D) client.D {
 	return client.D{"_id": filter, "v": client.D{"$gt": ""}}
+}
+
+var timeIndexes = []client.Index{{Fields: []string{"_createdAt"}}, {Fields: []string{"-_updatedAt"}}}
+
+// byTime is byValue for one of the timeIndexes.
+func byTime(filter client.D, rng *rand.Rand) client.D {
+	field := []string{"_createdAt", "_updatedAt"}[rng.IntN(2)]
+	return client.D{"_id": filter, field: client.D{"$gt": time.Unix(0, 0)}}
 }

@@ -22,10 +22,12 @@ import (
 //   - Fork: single writers of different shards, beside read-only transactions:
 //     no two of these may disagree about which write came first.
 //
-// The workload where is the same with queries, and with writes by a filter.
+// The workload where is the same with queries, and with writes by a filter. In the workload times, all
+// queries use an index of _createdAt or _updatedAt, whose keys only the commit decides.
 type skew struct {
 	*scratch
 	finds  bool
+	timed  bool
 	began  uint64                      // when there was somebody on call
 	stored map[string][]history.Stored // at rest
 }
@@ -49,6 +51,20 @@ func newSkew(o Options) Workload {
 
 func newWhere(o Options) Workload {
 	return &skew{scratch: newScratch("where", o, onCall, duty, room, fork), finds: true}
+}
+
+func newTimes(o Options) Workload {
+	return &skew{scratch: newScratch("times", o, onCall, duty, room, fork), finds: true, timed: true}
+}
+
+func (w *skew) indexes() []client.Index {
+	switch {
+	case w.timed:
+		return timeIndexes
+	case w.finds:
+		return valueIndexes[:1]
+	}
+	return nil
 }
 
 // members are the IDs of a place of one of the collections.
@@ -80,9 +96,9 @@ func (w *skew) Setup(ctx context.Context, db *client.DB) error {
 	if err := w.scratch.Setup(ctx, db); err != nil {
 		return err
 	}
-	if w.finds {
+	for _, x := range w.indexes() {
 		for _, c := range []string{onCall, duty, room, fork} {
-			if _, err := db.Collection(w.full(c)).CreateIndex(ctx, valueIndexes[0]); err != nil {
+			if _, err := db.Collection(w.full(c)).CreateIndex(ctx, x); err != nil {
 				return fmt.Errorf("workload %s: %w", w.name, err)
 			}
 		}
@@ -150,6 +166,9 @@ func (w *skew) whole(ctx context.Context, a *attempt, s Session, collection stri
 	key := func(id string) string { return keyed(collection, id) }
 	if w.finds {
 		filter := client.D{"$regex": fmt.Sprintf("^%d%s", place, separator)}
+		if w.timed {
+			return a.find(ctx, w.full(collection), byTime(filter, s.Rng), ids, key)
+		}
 		switch s.Rng.IntN(3) {
 		case 0: // the commit depends on these documents only
 			filter = client.D{"$in": ids}

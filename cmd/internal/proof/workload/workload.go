@@ -171,6 +171,7 @@ var makers = []struct {
 	{"plugin", "a trigger, a hook and a procedure during upgrades (only if it is named)", newPlugins, false},
 	{"replace", "requests while a name passes between collections and views (only if it is named)", newReplacements, false},
 	{"moment", "reads, restores and a revert to random times of day (only if it is named)", newMoments, false},
+	{"times", "transactions that query indexes of _createdAt and _updatedAt (only if it is named)", newTimes, false},
 }
 
 // Names are those of all workloads that speak idb's own protocol.
@@ -178,9 +179,9 @@ func Names() []string { return names(false) }
 
 // DefaultNames are the Names that run if none is chosen. An erasure also strips the stored results of other
 // clients' requests, and a plugin needs the operate permission. The workloads replace and moment change the
-// catalog all the time, and moment makes backups.
+// catalog all the time, and moment makes backups. The workload times needs cluster level 5.
 func DefaultNames() []string {
-	onlyNamed := []string{"erase", "plugin", "replace", "moment"}
+	onlyNamed := []string{"erase", "plugin", "replace", "moment", "times"}
 	return slices.DeleteFunc(Names(), func(name string) bool { return slices.Contains(onlyNamed, name) })
 }
 
