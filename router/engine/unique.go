@@ -67,11 +67,11 @@ func (e *Engine) uniqueValues(ctx context.Context, caller *auth.Principal, req *
 		}
 		found, err := e.Reads.Get(ctx, &get)
 		if err != nil {
-			return nil, staleIndex(err)
+			return nil, entryError(err)
 		}
 		for k, r := range found.Results {
 			if r.Error != nil && r.Error.Code != api.CodeNotFound {
-				return nil, staleIndex(r.Error)
+				return nil, entryError(r.Error)
 			}
 			value := &reply.Values[positions[k]]
 			id := req.Docs[value.Doc].ID
@@ -91,10 +91,13 @@ func (e *Engine) uniqueValues(ctx context.Context, caller *auth.Principal, req *
 	return reply, nil
 }
 
-// staleIndex makes the error about entries that were dropped meanwhile transient.
-func staleIndex(e *api.Error) *api.Error {
-	if e.Code == api.CodeCollectionNotFound {
+// entryError makes an error transient if the entries were dropped meanwhile, or left out for lack of memory.
+func entryError(e *api.Error) *api.Error {
+	switch e.Code {
+	case api.CodeCollectionNotFound:
 		return api.Refuse(api.CodeStaleEpoch, "%s", e.Message)
+	case api.CodeFrameTooLarge:
+		return api.Refuse(api.CodeUnavailable, "the node has no memory to check unique values (retry)")
 	}
 	return e
 }

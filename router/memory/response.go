@@ -71,6 +71,18 @@ func (s *Response) Use(bytes int64) bool {
 	return true
 }
 
+// UseOrWait is Use, but waits for the reservations that take the space. The caller must have none.
+func (s *Response) UseOrWait(bytes int64) bool {
+	if s.Use(bytes) {
+		return true
+	}
+	if s.Reserve(bytes, bytes) == 0 {
+		return false
+	}
+	s.Unreserve(0)
+	return true
+}
+
 // Reserve is Use for documents that are yet to come. It returns as many bytes as are free, up to want, or 0
 // if that is less than least. It waits for other reservations of the response, which may be too large.
 // Unreserve ends it.

@@ -387,7 +387,7 @@ func (l *lookup) settle(i int, d api.Document, err error) {
 	if l.req.NoBody {
 		d.Body = nil
 	}
-	if n := int64(len(d.Body)); n > 0 && !l.share.Use(n) {
+	if n := int64(len(d.Body)); n > 0 && !l.share.UseOrWait(n) {
 		l.results[i] = api.GetResult{Error: l.leftOut(i)}
 		return
 	}
