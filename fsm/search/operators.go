@@ -298,7 +298,7 @@ func (c *compiler) autocomplete(o value) scorer {
 		o.field("path").fail("the index does not map %.80q to the type autocomplete", path)
 	}
 	return c.eachQuery(o.field("query"), fields, func(f field, tokens []analysis.Token) scorer {
-		isSequence := sequential && len(tokens) > 1
+		isSequence := len(tokens) > 1 && (sequential || f.isShortMixedWord(tokens))
 		if !isSequence {
 			tokens = slices.DeleteFunc(tokens, f.isTooShort)
 		}
@@ -310,6 +310,16 @@ func (c *compiler) autocomplete(o value) scorer {
 		}
 		return c.sequence(f, tokens, options, 0)
 	})
+}
+
+// isShortMixedWord reports whether a query is one word in several scripts, each part of which is too short by itself.
+func (t *textField) isShortMixedWord(tokens []analysis.Token) bool {
+	for i, token := range tokens {
+		if !t.isTooShort(token) || i > 0 && token.Start != tokens[i-1].End {
+			return false
+		}
+	}
+	return len(tokens) >= t.minGrams
 }
 
 // isTooShort reports whether a word has fewer characters than a gram. A long vowel counts, even if the index lacks it.

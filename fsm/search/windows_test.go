@@ -137,11 +137,25 @@ func TestSearchVersions(t *testing.T) {
 	}
 }
 
+func TestAutocompleteOfMixedWidthsAndScripts(t *testing.T) {
+	x := searchIndex(t, `{"mappings":{"fields":{"t":{"type":"autocomplete"}}}}`)
+	x.Version = 3
+	c := newCorpus(t, 1, x, `{"t":"ｺｰﾋｰ"}`, `{"t":"Tシャツ"}`, `{"t":"tea set"}`)
+	for query, want := range map[string]string{"ｺｰ": "a", "ｺｰﾋｰ": "a", "Tシ": "b", "t s": ""} {
+		rank := fmt.Sprintf(`{"$search":{"autocomplete":{"path":"t","query":%q}}}`, query)
+		if got := outcome(c.find(api.FindRequest{Rank: Value(t, rank), ByID: true})); got != want {
+			t.Errorf("%s finds %q, want %q", query, got, want)
+		}
+	}
+}
+
 func TestFoldingAnalyzer(t *testing.T) {
 	x := searchIndex(t, `{"analyzer":"idb.folding","mappings":{"dynamic":true}}`)
 	x.Version = 0
-	c := newCorpus(t, 1, x, `{"t":"Crème Brûlée"}`, `{"t":"ＡＢＣ１２３ Straße Łódź"}`, `{"t":"ｺｰﾋｰ ｶﾞﾗｽ"}`, `{"t":"cre\u0300me"}`)
-	for query, want := range map[string]string{"CREME": "ad", "brûlee": "a", "abc123": "b", "strasse lodz": "b", "コーヒー": "c", "ガラス": "c", "コヒ": ""} {
+	c := newCorpus(t, 1, x, `{"t":"Crème Brûlée"}`, `{"t":"ＡＢＣ１２３ Straße Łódź"}`, `{"t":"ｺｰﾋｰ ｶﾞﾗｽ"}`, `{"t":"cre\u0300me ﬁne d’été"}`)
+	for query, want := range map[string]string{
+		"CREME": "ad", "brûlee": "a", "abc123": "b", "strasse lodz": "b", "コーヒー": "c", "ガラス": "c", "コヒ": "", "fine d'ete": "d",
+	} {
 		rank := fmt.Sprintf(`{"$search":{"text":{"path":"t","query":%q,"matchCriteria":"all"}}}`, query)
 		if got := outcome(c.find(api.FindRequest{Rank: Value(t, rank), ByID: true})); got != want {
 			t.Errorf("%s: %q, want %q", query, got, want)

@@ -476,6 +476,31 @@ func TestIndexedSearchUnderPolicy(t *testing.T) {
 	}
 }
 
+// A transaction that writes a document unchanged gets the same scores, from a scan and from the index.
+func TestOwnWritesKeepScoresUnderPolicy(t *testing.T) {
+	c := newReadCluster(t)
+	for i := range 30 {
+		c.Put("n1", "items", fmt.Sprint(i), routertest.M{"owner": "ada", "title": []string{"red blue", "red", "green"}[i%3]})
+	}
+	c.CreateIndex(t, "items", api.IndexSpec{Name: "default", Kind: api.SearchIndex, Options: routertest.Value(t, `{"mappings": {"dynamic": true}}`)})
+	for version := 1; version <= 2; version++ {
+		policy := fmt.Sprintf(`{"version": %d, "roles": {"member": {"read": {"owner": "$$user.id"}}}}`, version)
+		c.setPolicy(api.CodeOK, c.admin, api.AlterSetPolicy, api.PolicyAccess, policy)
+		best := func(own ...api.Document) string {
+			page, e := c.ada.Find(t.Context(), &api.FindRequest{
+				Collection: "items", Own: own, Limit: 1, Fields: routertest.Value(t, `{"s": {"$meta": "searchScore"}}`),
+				Rank: routertest.Value(t, `{"$search": {"text": {"query": "red blue green", "path": "title"}}}`),
+			}, nil)
+			c.expect(api.CodeOK, e)
+			return doc.Raw(page.Docs[0].Body).String()
+		}
+		unchanged := api.Document{ID: "9", Version: 2, Body: routertest.Value(t, `{"owner": "ada", "title": "red blue"}`)}
+		if got, want := best(unchanged), best(); got != want {
+			t.Errorf("version %d: %s, want %s", version, got, want)
+		}
+	}
+}
+
 // The statistics of a search are the same if its scan of the visible documents pauses inside a partition, although
 // the index is cheaper for the partitions that remain.
 func TestSearchUnderPolicyInSteps(t *testing.T) {

@@ -9,24 +9,33 @@ import (
 const Folding = "idb.folding"
 
 // longVowel lengthens the vowel before it in Japanese. Unicode classes it as a diacritic, but it is part of the spelling.
-const longVowel = 'ー'
+const (
+	longVowel          = 'ー'
+	halfWidthLongVowel = 'ｰ'
+)
 
 // fullWidth has the usual forms of the half-width characters from U+FF61 on.
 var fullWidth = []rune("。「」、・ヲァィゥェォャュョッーアイウエオカキクケコサシスセソタチツテトナニヌネノハヒフヘホマミムメモヤユヨラリルレロワン")
 
-// unaccented has letters that Unicode does not decompose.
+// unaccented has letters that Unicode does not decompose, ligatures, and the typographic apostrophe.
 var unaccented = map[rune]string{
 	'ß': "ss", 'ẞ': "ss", 'æ': "ae", 'Æ': "ae", 'œ': "oe", 'Œ': "oe", 'ø': "o", 'Ø': "o", 'ł': "l", 'Ł': "l",
 	'đ': "d", 'Đ': "d", 'ð': "d", 'Ð': "d", 'þ': "th", 'Þ': "th", 'ı': "i", 'ħ': "h", 'Ħ': "h",
+	'ﬀ': "ff", 'ﬁ': "fi", 'ﬂ': "fl", 'ﬃ': "ffi", 'ﬄ': "ffl", '’': "'",
 }
 
 // WithoutAccents is WithoutDiacritics, but keeps long vowels.
 func WithoutAccents(s string) string {
-	parts := strings.Split(s, string(longVowel))
-	for i := range parts {
-		parts[i] = WithoutDiacritics(parts[i])
+	var out strings.Builder
+	start := 0
+	for at, r := range s {
+		if r == longVowel || r == halfWidthLongVowel {
+			out.WriteString(WithoutDiacritics(s[start:at]))
+			out.WriteRune(r)
+			start = at + utf8.RuneLen(r)
+		}
 	}
-	return strings.Join(parts, string(longVowel))
+	return out.String() + WithoutDiacritics(s[start:])
 }
 
 // appendFolded appends a character without its accent, in the usual width.

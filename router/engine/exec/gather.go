@@ -162,8 +162,10 @@ func (f *findExecution) request(template *scan.Request, c *shardCursor) scan.Req
 	q.Skip = 0 // see skipWithin
 	q.Group, q.In, q.After, q.Inside, q.Access.Unordered = c.group, f.in(c.part), c.after, c.inside, c.unordered
 	q.Keys = c.keys[:min(len(c.keys), scan.MaxKeys)]
-	first, _ := slices.BinarySearch(c.except, c.after)
-	q.Except = c.except[first:]
+	if q.Rank == nil || !q.Rank.Counting { // countOwn subtracts the replaced documents
+		first, _ := slices.BinarySearch(c.except, c.after)
+		q.Except = c.except[first:]
+	}
 	if c.past.ID != "" {
 		q.Past = c.past
 	}
