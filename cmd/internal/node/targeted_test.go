@@ -48,6 +48,8 @@ func TestMongoGlobalIndex(t *testing.T) {
 		{fmt.Sprintf(modify, "m", true), `stays local`},
 		{`{"createIndexes":"c","indexes":[{"key":{"at":"hashed"},"name":"h"}]}`, `"ok":1.0`},
 		{fmt.Sprintf(modify, "h", true), `InvalidOptions`},
+		{`{"collMod":"c","index":{"name":"h","hidden":true,"global":true}}`, `InvalidOptions`},
+		{`{"listIndexes":"c"}`, `"name":"h"}`},
 		{`{"count":"c","query":{"m":{"x":1000}},"hint":"m"}`, `{"n":1,`},
 
 		{`{"count":"c","maxStalenessMS":600000}`, `{"n":3,`},

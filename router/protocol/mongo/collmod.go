@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -226,7 +227,11 @@ func (c *call) indexChanges(r *reply, d *api.Descriptor) (changes []api.AlterReq
 			}
 			r.int64("expireAfterSeconds_new", seconds)
 		}
-		if change.Action != 0 && !c.flag("dryRun") {
+		switch {
+		case change.Action == 0 || c.flag("dryRun"):
+		case change.Action == api.AlterGlobalIndex: // first, because its build can fail
+			changes = slices.Insert(changes, 0, change)
+		default:
 			changes = append(changes, change)
 		}
 	}
