@@ -108,6 +108,7 @@ var kindNames = [256]string{
 	KindUnchanged:        "unchanged",
 	KindVotedGet:         "voted_get",
 	KindValidatedRead:    "validated_read",
+	KindStaleCount:       "stale_count",
 	KindGroupMove:        "group_move",
 	KindLoad:             "load",
 	KindRaftHeartbeats:   "raft_heartbeats",

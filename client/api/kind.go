@@ -95,6 +95,7 @@ const (
 	KindVotedGet  Kind = 107 // between nodes: KindGet with the sender's vote for a leadership confirmation
 
 	KindValidatedRead Kind = 108 // between nodes: KindGlance and KindUnchanged in one request
+	KindStaleCount    Kind = 109 // between nodes: a recent count of a collection
 )
 
 // KindGroupMove brings steps of a partition's move to a group's leader on another node.

@@ -175,7 +175,7 @@ Examples:
   idb count cities
   idb count cities --prefix NZ/
   idb count cities '{"region":"Otago"}'`,
-			Flags:  clientFlags(append(planFlags(), prefixFlag(), collationFlag())...),
+			Flags:  clientFlags(append(planFlags(), prefixFlag(), collationFlag(), staleFlag())...),
 			Action: a.count,
 		},
 	}
@@ -688,6 +688,9 @@ func (a *app) history(c *cli.Context) error {
 
 func (a *app) count(c *cli.Context) error {
 	opts, err := readOptions(c)
+	if err == nil {
+		opts, err = appendLevel(opts, c)
+	}
 	if err != nil {
 		return err
 	}

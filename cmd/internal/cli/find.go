@@ -129,6 +129,21 @@ func fieldList(c *cli.Context, flag string) ([]string, error) {
 	return strings.Split(text, ","), nil
 }
 
+// appendLevel adds the read level that the flags choose.
+func appendLevel(opts []client.ReadOption, c *cli.Context) ([]client.ReadOption, error) {
+	switch most := c.Duration("stale"); {
+	case c.Bool("snapshot") && c.IsSet("stale"), (c.Bool("snapshot") || c.IsSet("stale")) && c.String("at") != "":
+		return nil, exit.Usagef("%s: --at, --snapshot and --stale are mutually exclusive", c.Command.HelpName)
+	case c.IsSet("stale") && most <= 0:
+		return nil, exit.Usagef("%s: --stale %s: expected a positive duration such as 5s", c.Command.HelpName, most)
+	case c.IsSet("stale"):
+		opts = append(opts, client.Stale(most))
+	case c.Bool("snapshot"):
+		opts = append(opts, client.Snapshot())
+	}
+	return opts, nil
+}
+
 // queryOptions are the read options of a query, and where its cost goes.
 func queryOptions(c *cli.Context) ([]client.ReadOption, *client.Cost, error) {
 	opts, err := readOptions(c)
@@ -147,15 +162,9 @@ func queryOptions(c *cli.Context) ([]client.ReadOption, *client.Cost, error) {
 			opts = append(opts, option(fields...))
 		}
 	}
-	switch most := c.Duration("stale"); {
-	case c.Bool("snapshot") && c.IsSet("stale"), (c.Bool("snapshot") || c.IsSet("stale")) && c.String("at") != "":
-		return nil, nil, exit.Usagef("%s: --at, --snapshot and --stale are mutually exclusive", c.Command.HelpName)
-	case c.IsSet("stale") && most <= 0:
-		return nil, nil, exit.Usagef("%s: --stale %s: expected a positive duration such as 5s", c.Command.HelpName, most)
-	case c.IsSet("stale"):
-		opts = append(opts, client.Stale(most))
-	case c.Bool("snapshot"):
-		opts = append(opts, client.Snapshot())
+	opts, err = appendLevel(opts, c)
+	if err != nil {
+		return nil, nil, err
 	}
 	if n := c.Uint("skip"); n > 0 {
 		opts = append(opts, client.Skip(int(min(n, 1<<31-1))))

@@ -123,6 +123,15 @@ distinct cities country
 		run(t, exit.Refused, "begin\naggregate cities [{$out: 'other'}]", "shell")
 	})
 
+	t.Run("a stale count is repeated", func(t *testing.T) {
+		run(t, exit.OK, "", "put", "counted", "a", "{}")
+		before := run(t, exit.OK, "", "count", "counted", "--stale", "1h")
+		run(t, exit.OK, "", "put", "counted", "b", "{}")
+		if after := run(t, exit.OK, "", "count", "counted", "--stale", "1h"); before != "1\n" || after != before {
+			t.Errorf("the counts are %q and %q", before, after)
+		}
+	})
+
 	t.Run("a commit validates the shell's queries", func(t *testing.T) {
 		for _, query := range []string{"find stock", "count stock", "distinct stock n", "aggregate stock [{$limit: 100}]"} {
 			run(t, exit.OK, "", "put", "stock", `{"n":1}`)

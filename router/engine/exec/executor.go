@@ -68,6 +68,7 @@ func NewExecutor(r *router.Router, commits *commit.Committer) *Executor {
 	r.Handle(api.KindGlance, x.serveOptimistic)
 	r.Handle(api.KindQueryHistory, x.serveHistory)
 	r.Handle(api.KindReplay, x.serveReplay)
+	r.Handle(api.KindStaleCount, x.serveStaleCount)
 	r.Handle(api.KindUnchanged, x.serveUnchanged)
 	r.Handle(api.KindValidatedRead, x.serveValidatedRead)
 	r.Handle(api.KindVotedGet, x.serveVotedGet)

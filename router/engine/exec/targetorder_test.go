@@ -339,6 +339,13 @@ func TestStaleSize(t *testing.T) {
 	if n, groups := count(stale); n != 1 || groups != 0 {
 		t.Errorf("a repeated stale count gives %d from %d groups, want 1 from none", n, groups)
 	}
+	for _, node := range []placement.NodeID{"n2", "n3"} {
+		q := stale
+		q.Collection, q.Want, q.NoCursor = "items", api.WantCount, true
+		if _, last, err := c.Find(t.Context(), node, &q); err != nil || last.Count != 1 {
+			t.Errorf("%s does not share the first count: %+v, %v", node, last, err)
+		}
+	}
 	withToken := stale
 	withToken.NotBefore = written.Time
 	for _, q := range []api.FindRequest{{}, withToken, {Level: api.LevelStale, MaxStale: 1}, stale} {
