@@ -359,7 +359,7 @@ func (s *Service) ask(ctx context.Context, node NodeID, q question) (*View, erro
 		q.wait = 0
 		return s.ask(ctx, node, q) // the downloaded state may be older than the question
 	}
-	state, err := have.updated(body)
+	state, err := s.replayer.update(have.State, body)
 	if err != nil {
 		return nil, err
 	}

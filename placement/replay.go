@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/impossibledb/idb/fsm/mutant"
 )
@@ -70,8 +71,16 @@ func (m *Machine) entriesAfter(applied, catalog uint64) []recentEntry {
 	return m.recent[i:]
 }
 
-// updated returns the state that a member's response describes: a whole one, or entries that follow s.
-func (s *State) updated(response []byte) (*State, error) {
+// replayer applies the entries that a node receives. It continues from its last result if it can, because
+// concurrent responses repeat entries, and a fork of another state copies the journal and the history.
+type replayer struct {
+	mu   sync.Mutex
+	last *State // guarded by mu; no other caller appends to its journal and history
+}
+
+// update returns the state that a member's response describes, or a later one. The response is a whole state, or
+// entries that follow have.
+func (r *replayer) update(have *State, response []byte) (*State, error) {
 	if kindOf(response) != kindEntries {
 		return decodeState(response)
 	}
@@ -79,8 +88,13 @@ func (s *State) updated(response []byte) (*State, error) {
 	if err := decodeRecord(response, kindEntries, func(f *codec) { f.entries(&entries) }); err != nil {
 		return nil, err
 	}
-	next := s.fork()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	next := r.startLocked(have)
 	for _, x := range entries {
+		if x.index <= next.Applied {
+			continue
+		}
 		c, err := DecodeCommand(x.data)
 		if err != nil {
 			return nil, fmt.Errorf("placement entry %d: %w", x.index, err)
@@ -88,5 +102,16 @@ func (s *State) updated(response []byte) (*State, error) {
 		next.run(&c)
 		next.Applied = x.index
 	}
+	r.last = next
 	return next, nil
+}
+
+// startLocked returns a copy of the last result if that is have or a later state of the same log, or else of have.
+func (r *replayer) startLocked(have *State) *State {
+	last := r.last
+	if last == nil || last.Applied < have.Applied || len(last.Recoveries) != len(have.Recoveries) {
+		return have.fork()
+	}
+	next := *last
+	return &next
 }

@@ -111,6 +111,7 @@ type Service struct {
 	confirmations confirmations
 	turns         journalTurns
 	encoded       encodedState
+	replayer      replayer
 	downloading   chan struct{} // of capacity 1; full during a download
 	caching       chan struct{} // of capacity 1; full while the cache file is written
 
