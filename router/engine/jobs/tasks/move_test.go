@@ -85,6 +85,7 @@ func TestMoveWithSlowCommits(t *testing.T) {
 		c.Groups[3-from].SetLeader("n2")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		c.Nodes["n1"].Router.Opts.Peers = slowTarget{c.Nodes["n1"]}
+		c.Nodes["n1"].Router.Opts.AttemptTimeout = 2 * time.Second // a real node's
 		var bg sync.WaitGroup
 		defer bg.Wait()
 		defer cancel()
