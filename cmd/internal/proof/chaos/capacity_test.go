@@ -10,12 +10,15 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
 )
 
 var (
@@ -26,7 +29,7 @@ var (
 // ordersPerCustomer is the number of documents for each indexed value.
 const ordersPerCustomer = 100
 
-// BenchmarkCapacity loads documents of 200 bytes with one index into three nodes with the default settings. It then
+// BenchmarkCapacity loads documents of 200 bytes with one index into three nodes with one shard group. It then
 // times a restart, the rebuild of a node and a backup. With -capacity.dir, an interrupted run repeats only its last step.
 func BenchmarkCapacity(b *testing.B) {
 	if testing.Short() {
@@ -34,8 +37,8 @@ func BenchmarkCapacity(b *testing.B) {
 	}
 	const parts = 10
 	size := *capacitySize
-	if size <= 0 || size%ordersPerCustomer != 0 {
-		b.Fatalf("the number of documents must be a positive multiple of %d", ordersPerCustomer)
+	if size <= 0 || size%(parts*ordersPerCustomer) != 0 {
+		b.Fatalf("the number of documents must be a positive multiple of %d", parts*ordersPerCustomer)
 	}
 	ctx := within(b, 4*time.Hour)
 	run := openCapacityRun(ctx, b, size)
@@ -50,10 +53,11 @@ func BenchmarkCapacity(b *testing.B) {
 		}
 		return orders.AwaitIndex(ctx, x.Name)
 	})
+	sorted := inPartitionOrder(orders.Name(), size*(parts-1)/parts)
 	for part := range parts {
 		from, to := size*part/parts, size*(part+1)/parts
 		run.step(ctx, fmt.Sprintf("load up to %d documents", to), func() error {
-			return loadOrders(ctx, db, from, to, size/ordersPerCustomer)
+			return loadOrders(ctx, db, sorted, from, to)
 		})
 	}
 	run.step(ctx, "restart after kill -9", func() error {
@@ -78,12 +82,22 @@ func BenchmarkCapacity(b *testing.B) {
 	require(b, errors.Join(checkOrders(ctx, orders, size), CompareReplicas(ctx, db)))
 }
 
-// loadOrders writes the documents with the numbers from to to-1. Consecutive ones are far apart in the index.
-func loadOrders(ctx context.Context, db *client.DB, from, to, customers int) error {
+// inPartitionOrder sorts the numbers of documents as a backup does. That spares the load most compactions.
+func inPartitionOrder(collection string, size int) []int32 {
+	partitions := make([][]int32, placement.DefaultPartitions)
+	for i := range size {
+		p := api.Partition(collection, "", documentID(i), placement.DefaultPartitions)
+		partitions[p] = append(partitions[p], int32(i))
+	}
+	return slices.Concat(partitions...)
+}
+
+// loadOrders writes the documents from to to-1. Those after the sorted ones come as an application's would: in random
+// partitions, and with random customers other than the first.
+func loadOrders(ctx context.Context, db *client.DB, sorted []int32, from, to int) error {
 	const batch = 1000
 	const noteBytes = 160
 	text := randomText(1 << 20)
-	customer := rand.New(rand.NewPCG(1, 1)).Perm(customers)
 	orders := db.Collection("orders")
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(4)
@@ -93,7 +107,11 @@ func loadOrders(ctx context.Context, db *client.DB, from, to, customers int) err
 			bulk := db.Bulk()
 			for i := first; i < min(first+batch, to); i++ {
 				note := text[rng.IntN(len(text)-noteBytes):][:noteBytes]
-				bulk.Put(orders, documentID(i), client.D{"customer": customer[i%customers], "note": note})
+				number, customer := i, 1+rng.IntN(to/ordersPerCustomer)
+				if i < len(sorted) {
+					number, customer = int(sorted[i]), i/ordersPerCustomer
+				}
+				bulk.Put(orders, documentID(number), client.D{"customer": customer, "note": note})
 			}
 			_, err := bulk.Do(ctx)
 			return err
@@ -133,7 +151,7 @@ func openCapacityRun(ctx context.Context, b *testing.B, size int) *capacityRun {
 	if r.dir == "" {
 		r.dir = b.TempDir()
 	}
-	o := Options{Binary: *command, Dir: filepath.Join(r.dir, "capacity-nodes"), AutoGroups: true}
+	o := Options{Binary: *command, Dir: filepath.Join(r.dir, "capacity-nodes"), Shards: 1}
 	stored, err := os.ReadFile(r.file())
 	if errors.Is(err, os.ErrNotExist) {
 		require(b, errors.Join(os.RemoveAll(o.Dir), os.MkdirAll(o.Dir, 0o755)))
