@@ -65,6 +65,7 @@ var (
 	simBank         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "bank"}, seconds: 60}
 	simTimes        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "times"}, seconds: 60}
 	simTargeted     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "targeted"}, seconds: 60}
+	simTargetMoves  = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "targeted", "-moves=1"}, seconds: 60}
 	simSchema       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "schema"}, seconds: 60}
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
 	searchList      = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchValidatedByList$", seconds: 30}
@@ -456,7 +457,7 @@ var table = []row{
 	{mutant.GlobalGenerationsAlike, "entries count after their index has become local and global again", targetedCommit, `after global again`, 1},
 	{mutant.TargetStopsEarly, "a targeted query returns the matches among its first candidates", targetedFinds, `, want `, 1},
 	{mutant.TargetBeforeBuild, "entries by value are read at a timestamp before their build", becomesGlobal, `at an earlier timestamp`, 1},
-	{mutant.TargetUnvalidated, "a commit does not depend on the entries by value that it has read", simTargeted, `write skew`, 10},
+	{mutant.TargetUnvalidated, "a commit does not depend on the entries by value that it has read", simTargetMoves, `write skew`, 30},
 	{mutant.SpreadDeletesOnce, "during a spread, writes delete an entry only in its new bucket", spreads, `an entry names`, 1},
 	{mutant.SpreadUndrained, "a spread does not wait for the writes of its previous phase", spreadWaits, `has not waited`, 1},
 	{mutant.BulkRepeated, "a bulk transaction repeats writes that have a result", bulkRetries, `want version 1`, 1},
