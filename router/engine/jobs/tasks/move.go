@@ -39,11 +39,11 @@ const (
 	// moveRounds is how often changes are sent, without fewer being left than ever before, until
 	// the partition is fenced all the same.
 	moveRounds = 100
-	// movePatience is how long a partition is fenced before the move is given up, besides
+	// moveTimeout is how long a partition is fenced before the move is given up, besides
 	// moveRoundTrips: for the fence, the last rows, the commit and the activation.
-	movePatience   = time.Second
+	moveTimeout    = time.Second
 	moveRoundTrips = 14
-	// Under load, the patience grows by moveCommits times the latency of a commit, up to moveOverload.
+	// Under load, the timeout grows by moveCommits times the latency of a commit, up to moveOverload.
 	moveCommits  = 4
 	moveOverload = 3 * time.Second
 	// moveAgain is the pause before a fence is tried again.

@@ -70,7 +70,7 @@ func TestFenceWaitsForBytes(t *testing.T) {
 type slowTarget struct{ *FakeHost }
 
 func (s slowTarget) Call(ctx context.Context, to placement.NodeID, kind api.Kind, body []byte) ([]byte, error) {
-	if kind == api.KindGroupMove && !router.Pause(ctx, movePatience+100*time.Millisecond) {
+	if kind == api.KindGroupMove && !router.Pause(ctx, moveTimeout+100*time.Millisecond) {
 		return nil, ctx.Err()
 	}
 	return s.FakeHost.Call(ctx, to, kind, body)

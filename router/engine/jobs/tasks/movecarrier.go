@@ -118,13 +118,13 @@ func (c *carrier) handOver(ctx context.Context) (gap time.Duration, err error) {
 			return 0, err
 		}
 	}
-	patience := c.r.Opts.RoundTrip.Extend(movePatience, moveRoundTrips)
-	begin, err := c.fence(ctx, patience)
+	timeout := c.r.Opts.RoundTrip.Extend(moveTimeout, moveRoundTrips)
+	begin, err := c.fence(ctx, timeout)
 	if err != nil {
 		return 0, err
 	}
-	patience += min(moveCommits*max(time.Since(begin), c.latency), moveOverload)
-	fenced, cancel := context.WithDeadline(ctx, begin.Add(patience))
+	timeout += min(moveCommits*max(time.Since(begin), c.latency), moveOverload)
+	fenced, cancel := context.WithDeadline(ctx, begin.Add(timeout))
 	defer cancel()
 	c.r.Log.Info("partition fenced", "partition", c.m.Partition, "from", c.m.From, "to", c.m.To)
 	state, err := c.machine.MoveState(c.m.Partition)
@@ -147,8 +147,8 @@ func (c *carrier) handOver(ctx context.Context) (gap time.Duration, err error) {
 }
 
 // fence stops the partition's requests. It returns when the successful attempt began.
-func (c *carrier) fence(ctx context.Context, patience time.Duration) (time.Time, error) {
-	lastAttempt := time.Now().Add(patience)
+func (c *carrier) fence(ctx context.Context, timeout time.Duration) (time.Time, error) {
+	lastAttempt := time.Now().Add(timeout)
 	ctx, cancel := context.WithDeadline(ctx, lastAttempt.Add(moveOverload))
 	defer cancel()
 	x := c.command(&fsm.Move{Fence: &fsm.MoveFence{To: c.m.To}})
