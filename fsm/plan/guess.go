@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"math"
 	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -132,6 +133,9 @@ func (r *reckoning) rows(w *Walk) float64 {
 		return w.Index.Stats.rows(w)
 	}
 	n := r.docs * min(1, float64(len(w.Keys)))
+	if w.isGuessed() {
+		n *= r.guessScale()
+	}
 	for i := range w.Fixed {
 		n *= guessEqual
 		if i == w.Fixed-1 {
@@ -142,4 +146,18 @@ func (r *reckoning) rows(w *Walk) float64 {
 		n *= guessRange
 	}
 	return min(n, r.docs)
+}
+
+// isGuessed reports whether a walk narrows the query by an unknown amount.
+func (w Walk) isGuessed() bool { return w.Bound > 0 && w.share == 0 && w.Index.Stats == nil }
+
+// guessScale lets a guessed number of entries grow only with the cube root of the collection. An index scan
+// that finds too many entries is abandoned early. A scan that is wrongly expected to stop early reads everything.
+func (r *reckoning) guessScale() float64 {
+	return min(1, math.Pow(fewDocuments/r.docs, 2.0/3))
+}
+
+// breakEven is the number of matches whose entries cost as much as a collection scan that stops at the first ones.
+func (r *reckoning) breakEven() uint64 {
+	return uint64(math.Sqrt(float64(r.First) * r.docs * (nextCost + r.filter) / entryCost))
 }

@@ -242,6 +242,9 @@ func (r *reckoning) consider(p Plan) {
 		p.Cost = r.price(&p)
 		p.Most = p.entriesWorth(r.scan.Cost.Micros)
 	}
+	if r.First > 0 && r.Sort == nil && slices.ContainsFunc(p.Walks, Walk.isGuessed) {
+		p.Most = min(p.Most, 100+r.breakEven())
+	}
 	if r.Explain {
 		r.others = append(r.others, p)
 	}
