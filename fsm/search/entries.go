@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"math/big"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -102,9 +103,21 @@ func (m *mapping) indexesWhole(v doc.Raw) doc.Raw {
 	case !m.kinds[kind], isNumber && !isFinite(n), kind == doc.KindBinary && !isUUID(v):
 		return nil
 	case (kind == doc.KindFloat || kind == doc.KindDecimal) && m.int64:
-		return doc.AppendFloat(nil, math.Trunc(n))
+		return truncate(v, n)
 	}
 	return v
+}
+
+// truncate returns the integer part of a finite number, whose nearest double is n.
+func truncate(v doc.Raw, n float64) doc.Raw {
+	if d, ok := v.Decimal(); ok {
+		exact, _ := d.Rat()
+		whole := new(big.Int).Quo(exact.Num(), exact.Denom())
+		if whole.IsInt64() {
+			return doc.AppendInt(nil, whole.Int64())
+		}
+	}
+	return doc.AppendFloat(nil, math.Trunc(n))
 }
 
 // terms calls fn with the terms that a token is indexed as. Edge grams begin with one character whatever

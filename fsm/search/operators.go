@@ -305,6 +305,9 @@ func (c *compiler) autocomplete(o value) scorer {
 		for i := range tokens {
 			tokens[i].Term = f.gram(tokens[i].Term)
 		}
+		// A half-width voicing mark is a token, of which folding leaves nothing.
+		tokens = slices.DeleteFunc(tokens, func(t analysis.Token) bool { return t.Term == "" })
+		isSequence = isSequence && len(tokens) > 0
 		if !isSequence {
 			return anyOf(c.words(f, tokens, options))
 		}

@@ -118,11 +118,13 @@ func TestSearchVersions(t *testing.T) {
 	const definition = `{"mappings":{"dynamic":true,"fields":{"t":{"type":"autocomplete"},"whole":{"type":"number","representation":"int64"}}}}`
 	docs := []string{
 		`{"t":"コーヒー","price":{"$numberDecimal":"19.99"},"whole":{"$numberDecimal":"7.5"}}`, `{"t":"ビール","price":20}`, `{"t":"ビル","price":{"$numberDecimal":"NaN"}}`,
+		`{"whole":{"$numberDecimal":"9007199254740993.5"}}`,
 	}
 	for spec, want := range map[string][2]string{
 		`"range":{"path":"price","gte":19,"lt":21}`:                    {"b", "ab"},
 		`"equals":{"path":"price","value":19.99}`:                      {"", "a"},
 		`"equals":{"path":"price","value":{"$numberDecimal":"20.00"}}`: {"b", "b"},
+		`"equals":{"path":"whole","value":9007199254740993}`:           {"", "d"},
 		`"equals":{"path":"whole","value":7}`:                          {"", "a"},
 		`"autocomplete":{"path":"t","query":"コーヒー"}`:                   {"abc", "ab"}, // without its accent, ビー is ヒー
 		`"autocomplete":{"path":"t","query":"ビール"}`:                    {"abc", "ab"},
@@ -140,8 +142,8 @@ func TestSearchVersions(t *testing.T) {
 func TestAutocompleteOfMixedWidthsAndScripts(t *testing.T) {
 	x := searchIndex(t, `{"mappings":{"fields":{"t":{"type":"autocomplete"}}}}`)
 	x.Version = 3
-	c := newCorpus(t, 1, x, `{"t":"ｺｰﾋｰ"}`, `{"t":"Tシャツ"}`, `{"t":"tea set"}`)
-	for query, want := range map[string]string{"ｺｰ": "a", "ｺｰﾋｰ": "a", "Tシ": "b", "t s": ""} {
+	c := newCorpus(t, 1, x, `{"t":"ｺｰﾋｰ"}`, `{"t":"Tシャツ"}`, `{"t":"tea set"}`, `{"t":"ｶﾞｲﾄﾞﾌﾞｯｸ"}`, `{"t":"ﾋﾞｰﾙ"}`)
+	for query, want := range map[string]string{"ｺｰ": "a", "ｺｰﾋｰ": "a", "Tシ": "b", "t s": "", "ｶﾞｲ": "d", "ﾋﾞｰ": "e"} {
 		rank := fmt.Sprintf(`{"$search":{"autocomplete":{"path":"t","query":%q}}}`, query)
 		if got := outcome(c.find(api.FindRequest{Rank: Value(t, rank), ByID: true})); got != want {
 			t.Errorf("%s finds %q, want %q", query, got, want)
