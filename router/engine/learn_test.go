@@ -10,6 +10,29 @@ import (
 	"github.com/impossibledb/idb/router/routertest"
 )
 
+// The groups that a targeted query reads would tell whether a hidden document has the value.
+func TestTargetIsWithheld(t *testing.T) {
+	c := withAdmin(t, routertest.NewFakeCluster(t, 3, 4))
+	c.put("items", map[string]string{"b/1": `{"mail": "taken"}`})
+	spec := routertest.By("mail")
+	spec.Unique = true
+	c.CreateByValue(t, "items", spec)
+	c.role("tenant", api.Grant{Rights: api.RightRead, On: "items", Prefix: "a/"})
+	explain := func(s *Session, mail string) string {
+		req := api.FindRequest{Collection: "items", Filter: routertest.Value(t, `{"mail": "`+mail+`"}`), Explain: true, NoCursor: true}
+		page, e := s.Find(t.Context(), &req, nil)
+		c.expect(api.CodeOK, e)
+		return fmt.Sprintf("%+v", page.Uses)
+	}
+	if plan := explain(c.admin, "taken"); !strings.Contains(plan, "entries by value") {
+		t.Fatalf("the query is not targeted: %s", plan)
+	}
+	tenant := c.login("eve", "tenant")
+	if taken, free := explain(tenant, "taken"), explain(tenant, "free"); taken != free {
+		t.Errorf("a taken value gives %s, and a free one %s", taken, free)
+	}
+}
+
 // TestLearningIsWithheld: what the planner has learned is about all documents, so only a user who may read
 // all of them sees it.
 func TestLearningIsWithheld(t *testing.T) {

@@ -53,6 +53,9 @@ func (f *findExecution) chooseTarget(ctx context.Context) (best *target) {
 	if f.ids != nil || f.query.Rank != nil || len(f.groups) == 1 || len(f.want.Cursor) > 0 {
 		return nil
 	}
+	if f.want.Explain && f.rules.LimitsReads() { // the groups would show whether a hidden document has the value
+		return nil
+	}
 	for i := range f.coll.Indexes {
 		x := &f.coll.Indexes[i]
 		isAllowed := slices.Contains(f.access.Indexes, uint32(x.ID)) && (f.access.Hint == "" || f.access.Hint == x.Spec.Name)
