@@ -48,6 +48,7 @@ func TestLiveImportCheck(t *testing.T) {
 		`{"createIndexes":"orders","indexes":[{"key":{"n":1},"name":"n","unique":true},{"key":{"t":"text"},"name":"t","collation":{"locale":"simple"}}]}`,
 		`{"create":"series","timeseries":{"timeField":"at","metaField":"m"}}`, `{"create":"cheap","viewOn":"orders","pipeline":[{"$match":{"n":1}}]}`)
 	check(exit.OK, "has no profiler entries")
+	check(exit.OK, "a sample of 1 document")
 	check(exit.Usage, "--check", "--once")
 	check(exit.Refused, "no collections", "shop.none")
 
@@ -77,5 +78,15 @@ func TestLiveImportCheck(t *testing.T) {
 	var report transfer.CheckReport
 	if err := json.Unmarshal([]byte(check(exit.Incomplete, "1 problem", "-o", "json", "shop.scripted")), &report); err != nil || report.Collections != 1 || len(report.Problems) != 1 {
 		t.Errorf("%+v, %v", report, err)
+	}
+
+	deep := strings.Repeat(`{"a":`, 120) + "1" + strings.Repeat("}", 120)
+	send(`{"insert":"odd","documents":[{"_id":1},{"_id":2,"d":` + deep + `},{"_id":3,"a":1,"a":2},{"_id":4},{"_id":"` + strings.Repeat("x", 2000) + `"}]}`)
+	out = check(exit.Incomplete, "3 problems", "shop.odd")
+	t.Log(out)
+	for _, want := range []string{"shop.odd: document with _id 2: ", "shop.odd: document with _id 3: ", `shop.odd: document with _id "xxx`} {
+		if !strings.Contains(out, want) {
+			t.Errorf("the report lacks %q", want)
+		}
 	}
 }

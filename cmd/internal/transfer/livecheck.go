@@ -22,7 +22,7 @@ import (
 )
 
 // liveCheck finds what a MongoDB server has that would not work on idb. It has no list of features: it repeats the
-// server's definitions and profiled commands on an empty temporary node, and reports the errors.
+// server's definitions, sampled documents and profiled commands on a temporary node, and reports the errors.
 type liveCheck struct {
 	from    *liveSource
 	scratch *mongo.Client
@@ -34,6 +34,7 @@ type liveCheck struct {
 type CheckReport struct {
 	Collections int            `json:"collections"` // with views
 	Indexes     int            `json:"indexes"`
+	Documents   int            `json:"documents"` // in the samples
 	Commands    int            `json:"profilerEntries"`
 	Problems    []CheckProblem `json:"problems"`
 	Unchecked   []string       `json:"unchecked"`
@@ -41,7 +42,7 @@ type CheckReport struct {
 
 type CheckProblem struct {
 	Namespace string `json:"namespace"`
-	What      string `json:"what"` // a definition, or the name of a command
+	What      string `json:"what"` // a definition, a document, or the name of a command
 	Error     string `json:"error"`
 	Count     int    `json:"count"`
 }
@@ -77,7 +78,8 @@ func (m *Importer) Check(ctx context.Context, o LiveOptions, show func(*CheckRep
 	for _, text := range check.Unchecked {
 		m.say("not checked: %s", display.Printable(text))
 	}
-	m.say("%s: checked %d collections and views, %d indexes and %d profiler entries", from.hosts, check.Collections, check.Indexes, check.Commands)
+	m.say("%s: checked %d collections and views, %d indexes and %d profiler entries, and a sample of %s",
+		from.hosts, check.Collections, check.Indexes, check.Commands, display.Plural(check.Documents, "document"))
 	if len(check.Problems) > 0 {
 		return exit.With(exit.Incomplete, fmt.Errorf("the check found %s", display.Plural(len(check.Problems), "problem")))
 	}
@@ -144,7 +146,7 @@ func (k *liveCheck) try(ctx context.Context, db, namespace, what string, command
 	return err
 }
 
-// definitions creates a collection or a view, and its indexes.
+// definitions creates a collection or a view, and its indexes. It then tries the collection's documents.
 func (k *liveCheck) definitions(ctx context.Context, c liveCollection) error {
 	var create driver.D
 	if err := driver.Unmarshal(c.options, &create); err != nil && len(c.options) > 0 {
@@ -177,7 +179,7 @@ func (k *liveCheck) definitions(ctx context.Context, c liveCollection) error {
 			return err
 		}
 	}
-	return nil
+	return k.documents(ctx, c)
 }
 
 // lookUp returns the value of a field, or nil.
