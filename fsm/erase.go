@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -164,7 +165,8 @@ func (x *eraser) document(e *Erasure, placeholder string) (done bool, err error)
 		newest, named := i == len(times)-1, at <= e.Through || mutant.On(mutant.EraseTooFar)
 		removes := named && (!newest || e.Newest == EraseNewest) || newest && row.Deleted && e.Newest != KeepNewest
 		// A prepared transaction may be about to supersede the newest version.
-		locked := newest && x.m.held.blocks(e.Partition, e.Collection, e.ID) != nil
+		locked := newest && (x.m.held.blocks(e.Partition, e.Collection, e.ID) != nil ||
+			x.m.held.filterHolder(e.Collection, e.ID, txn.ID{}, row.Body) != nil)
 		if done = !(named || removes) || !locked && i < eraseVersions && x.bytes < eraseBytes; !done || !removes {
 			remaining = at
 			break

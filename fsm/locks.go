@@ -39,6 +39,7 @@ type held struct {
 	rec       txn.PreparedRecord
 	size      int  // of the record
 	groupWide bool // one of its ranges is
+	filtered  []filteredRange
 
 	// Room for what most hold of a partition: one document.
 	read   [1]txn.Read
@@ -53,6 +54,11 @@ func newHeld(k txnKey, record []byte) (*held, error) {
 		return nil, err
 	}
 	h.groupWide = slices.ContainsFunc(h.rec.Ranges, txn.Range.IsGroupWide)
+	for i := range h.rec.Ranges {
+		if r := &h.rec.Ranges[i]; r.Filter != "" {
+			h.filtered = append(h.filtered, newFilteredRange(r))
+		}
+	}
 	return h, nil
 }
 
@@ -178,7 +184,7 @@ func without(list []*held, h *held) []*held {
 }
 
 // blocks is who keeps a document from being written: a holder of an intent, or
-// of a shared lock on it or on a range around it.
+// of a shared lock on it or on a range around it. Ranges with a filter are left to filterHolder.
 func (t *lockTable) blocks(p placement.PartitionID, c placement.CollectionID, id string) *held {
 	return t.blocksOther(p, c, id, txn.ID{})
 }
@@ -205,7 +211,7 @@ func (t *lockTable) blocksOther(p placement.PartitionID, c placement.CollectionI
 		for i := range h.rec.Ranges {
 			r := &h.rec.Ranges[i]
 			covers := h.partition == p || r.IsGroupWide() && !mutant.On(mutant.ScanLocksOne)
-			if covers && r.Collection == c && r.Contains(id) {
+			if covers && r.Filter == "" && r.Collection == c && r.Contains(id) {
 				return h
 			}
 		}
@@ -570,8 +576,10 @@ func (m *Machine) Blockers(c *Command) ([]Holder, <-chan struct{}) {
 			note(t.intentOn(p, r.Collection, r.ID, self), r.Collection, r.ID)
 		}
 		for i := range part.Ranges {
-			h, id := t.intentIn(p, &part.Ranges[i], self)
-			note(h, part.Ranges[i].Collection, id)
+			if r := &part.Ranges[i]; r.Filter == "" { // only Apply knows which intents match
+				h, id := t.intentIn(p, r, self)
+				note(h, r.Collection, id)
+			}
 		}
 		for i := range part.Writes {
 			w := &part.Writes[i]

@@ -71,24 +71,37 @@ func (w *writtenPartitions) note(key string) {
 func (w *writtenPartitions) sorted() []placement.PartitionID { return slices.Sorted(maps.Keys(w.set)) }
 
 // younger is youngerIn for all partitions of a range. Replicas may search different ones, but find the same document.
-func (a *applier) younger(participant placement.PartitionID, r *txn.Range) (id string, found bool, err error) {
-	if !r.IsGroupWide() {
+func (a *applier) younger(participant placement.PartitionID, r *txn.Range, examined *int) (id string, found bool, err error) {
+	if !r.IsGroupWide() && r.Filter == "" {
 		return a.youngerIn(participant, r)
 	}
-	written := newWrittenPartitions(r)
-	var partitions []placement.PartitionID
-	if !a.moved && a.m.written.eachAfter(r.At, written.note) {
-		for key := range a.docs {
-			written.note(key[groupBytes:])
+	partitions := []placement.PartitionID{participant}
+	if r.IsGroupWide() {
+		partitions = a.writtenIn(r)
+	}
+	if r.Filter != "" && len(partitions) > 0 {
+		reader, err := a.read()
+		if err != nil {
+			return "", false, err
 		}
-		partitions = written.sorted()
-	} else {
-		partitions = a.occupied(r.Collection)
+		return versionSource{a.m.group, reader, a.docs, examined}.changedMatch(partitions, newFilteredRange(r))
 	}
 	for i := 0; i < len(partitions) && !found && err == nil; i++ {
 		id, found, err = a.youngerIn(partitions[i], r)
 	}
 	return id, found, err
+}
+
+// writtenIn returns the partitions in which a group range may have been written, also by the batch.
+func (a *applier) writtenIn(r *txn.Range) []placement.PartitionID {
+	written := newWrittenPartitions(r)
+	if a.moved || !a.m.written.eachAfter(r.At, written.note) {
+		return a.occupied(r.Collection)
+	}
+	for key := range a.docs {
+		written.note(key[groupBytes:])
+	}
+	return written.sorted()
 }
 
 // suspects returns the partitions in which a participant's range may have been written since it was read.
@@ -112,7 +125,7 @@ func (m *Machine) suspects(p placement.PartitionID, r *txn.Range) ([]placement.P
 }
 
 // verifyRange is Verify of one range of IDs.
-func (m *Machine) verifyRange(reader *mvcc.Reader, participant placement.PartitionID, r *txn.Range) (*txn.Conflict, error) {
+func (m *Machine) verifyRange(reader *mvcc.Reader, participant placement.PartitionID, r *txn.Range, examined *int) (*txn.Conflict, error) {
 	// The horizon rises before anything below it is collected.
 	if r.At < m.view.Load().horizons.Get(r.Collection) {
 		return tooOld(r), nil
@@ -120,6 +133,13 @@ func (m *Machine) verifyRange(reader *mvcc.Reader, participant placement.Partiti
 	partitions, err := m.suspects(participant, r)
 	if err != nil {
 		return nil, err
+	}
+	if r.Filter != "" && len(partitions) > 0 {
+		id, found, err := versionSource{m.group, reader, nil, examined}.changedMatch(partitions, newFilteredRange(r))
+		if !found || err != nil {
+			return nil, err
+		}
+		return writtenSince(r, id), nil
 	}
 	for _, p := range partitions {
 		start, end := rangeSpan(m.group, p, r)

@@ -111,15 +111,7 @@ func (a *applier) validateSearch(r *txn.Range, self txn.ID) (*txn.Conflict, erro
 // writerIn is another transaction that is about to give a document a key of the range, or to take
 // one away; and the document.
 func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, string, error) {
-	var others []*held
-	for _, h := range a.m.held.prepared {
-		if h.id != self && len(h.rec.Intents) > 0 {
-			others = append(others, h)
-		}
-	}
-	// In order, so that every replica names the same.
-	slices.SortFunc(others, func(a, b *held) int { return a.txnKey.compare(b.txnKey) })
-	for _, h := range others {
+	for _, h := range a.m.held.otherWriters(self) {
 		for i := range h.rec.Intents {
 			n := &h.rec.Intents[i]
 			if n.Collection != r.Collection || n.Nothing {
@@ -137,6 +129,17 @@ func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, str
 	return nil, "", nil
 }
 
+// otherWriters returns the other transactions with intents. They are in order, so that every replica names the same.
+func (t *lockTable) otherWriters(self txn.ID) (others []*held) {
+	for _, h := range t.prepared {
+		if h.id != self && len(h.rec.Intents) > 0 {
+			others = append(others, h)
+		}
+	}
+	slices.SortFunc(others, func(a, b *held) int { return a.txnKey.compare(b.txnKey) })
+	return others
+}
+
 // storedRow is the newest version. It has no body if there is no document.
 func (a *applier) storedRow(p placement.PartitionID, c placement.CollectionID, id string) (mvcc.Row, error) {
 	a.key = mvcc.AppendDocument(a.key[:0], a.m.group, p, c, id)
@@ -146,13 +149,23 @@ func (a *applier) storedRow(p placement.PartitionID, c placement.CollectionID, i
 }
 
 // searcher is another transaction that is prepared and has searched where a write would change the
-// keys of the document at a.key.
+// keys of the document at a.key, or has scanned with a filter that the document satisfies.
 func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next doc.Raw, times index.Pending, self txn.ID) (*held, error) {
 	if mutant.On(mutant.SearchesUnlocked) {
 		return nil, nil
 	}
 	var old doc.Raw
-	looked := false
+	looked := a.m.held.hasFilters(c)
+	if looked {
+		var err error
+		old, err = a.bodyBefore(was)
+		if err != nil {
+			return nil, err
+		}
+		if h := a.m.held.filterHolder(c, id, self, old, next); h != nil {
+			return h, nil
+		}
+	}
 	for _, h := range a.m.held.ranged {
 		for i := 0; h.id != self && i < len(h.rec.Ranges); i++ {
 			r := &h.rec.Ranges[i]

@@ -52,6 +52,7 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 			return no, nil
 		}
 	}
+	examined := 0
 	for i := range part.Ranges {
 		r := &part.Ranges[i]
 		if r.Index != 0 {
@@ -63,8 +64,8 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 		if no := cmp.Or(a.view.staleEntries(r, epoch), a.view.otherShare(r)); no != nil {
 			return no, nil
 		}
-		if h, id := a.m.held.intentIn(p, r, self); h != nil {
-			return heldBy(h, r.Collection, id), nil
+		if h, id, err := a.writerInRange(p, r, self); h != nil || err != nil {
+			return heldBy(h, r.Collection, id), err
 		}
 		if no := a.notDropped(r.Collection); no != nil {
 			return no, nil
@@ -72,7 +73,7 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 		if r.At < a.view.horizons.Get(r.Collection) {
 			return tooOld(r), nil
 		}
-		id, found, err := a.younger(p, r)
+		id, found, err := a.younger(p, r, &examined)
 		if err != nil {
 			return nil, err
 		}
@@ -429,6 +430,7 @@ func (m *Machine) Verify(parts []PartitionPart, epoch placement.Epoch) (no *txn.
 	}
 	l := newestReader{m: m}
 	defer func() { err = errors.Join(err, l.close()) }()
+	examined := 0
 	for i := range parts {
 		p := &parts[i]
 		if err := m.check(p.Partition, epoch); err != nil {
@@ -465,7 +467,7 @@ func (m *Machine) Verify(parts []PartitionPart, epoch placement.Epoch) (no *txn.
 				}
 				continue
 			}
-			if no, err := m.verifyRange(r, p.Partition, rg); no != nil || err != nil {
+			if no, err := m.verifyRange(r, p.Partition, rg, &examined); no != nil || err != nil {
 				return no, err
 			}
 		}

@@ -47,7 +47,7 @@ const (
 	// The number of shard groups can be automatic (grow.go), and reads between nodes carry votes.
 	// A job's checkpoint can be outside its home record. Access policies have version 2, and a name keeps its
 	// protection (protection.go). An erasure ends older transactions (erasure.go). Several drops can be one change (dropall.go).
-	// A transaction's scan has one participant in each shard group (txn.Range.Group).
+	// A transaction's scan has one participant in each shard group (txn.Range.Group), and may have a filter.
 	Level5 Level = 5
 
 	// LatestLevel is the newest level that this build reads.

@@ -91,6 +91,9 @@ func PartLen(p *Part) int {
 	for i := range p.Ranges {
 		r := &p.Ranges[i]
 		n += 5 + 8 + 3*3 + len(r.Prefix) + len(r.From) + len(r.To) + 8
+		if r.Filter != "" {
+			n += len(filterMark) + 3 + len(r.Filter)
+		}
 		if r.IsGroupWide() {
 			n += len(groupMark) + 10 + 5
 		}
@@ -167,6 +170,9 @@ func appendReads(dst []byte, reads []Read) []byte {
 // groupMark introduces Range.Group. It would otherwise begin a range of an index of collection 0, which does not exist.
 var groupMark = []byte{0, 0}
 
+// filterMark introduces Range.Filter. It would otherwise begin a range of index 0, which does not exist.
+var filterMark = []byte{0, 1, 0}
+
 func appendRanges(dst []byte, ranges []Range) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(ranges)))
 	for i := range ranges {
@@ -177,6 +183,9 @@ func appendRanges(dst []byte, ranges []Range) []byte {
 			dst = field.AppendBytes(field.AppendBytes(append(dst, r.Traits), r.From), r.To)
 			dst = binary.BigEndian.AppendUint64(dst, uint64(r.At))
 			continue
+		}
+		if r.Filter != "" {
+			dst = field.AppendBytes(append(dst, filterMark...), r.Filter)
 		}
 		if r.IsGroupWide() {
 			dst = append(dst, groupMark...)
@@ -266,9 +275,10 @@ func (r *Reader) ranges() []Range {
 	}
 	ranges := make([]Range, 0, n)
 	for range n {
+		filter := r.filter()
 		group := r.share()
 		c := placement.CollectionID(r.Uvarint32())
-		if c == 0 && group == (Share{}) {
+		if c == 0 && group == (Share{}) && filter == "" {
 			keys := Range{
 				Collection: placement.CollectionID(r.Uvarint32()), Index: placement.IndexID(r.Uvarint32()), Traits: r.U8(),
 				From: r.Text(MaxIndexKey), To: r.Text(MaxIndexKey), At: r.Time(),
@@ -280,10 +290,24 @@ func (r *Reader) ranges() []Range {
 			continue
 		}
 		ranges = append(ranges, Range{
-			Collection: c, Prefix: r.Text(api.MaxIDBytes), From: r.Text(api.MaxIDBytes), To: r.Text(api.MaxIDBytes), At: r.Time(), Group: group,
+			Collection: c, Prefix: r.Text(api.MaxIDBytes), From: r.Text(api.MaxIDBytes), To: r.Text(api.MaxIDBytes), At: r.Time(),
+			Group: group, Filter: filter,
 		})
 	}
 	return ranges
+}
+
+// filter reads Range.Filter, if it comes next.
+func (r *Reader) filter() string {
+	if !bytes.HasPrefix(r.B, filterMark) {
+		return ""
+	}
+	r.Take(len(filterMark))
+	filter := r.Text(MaxFilterBytes)
+	if filter == "" {
+		r.Fail(errors.New("a range with an empty filter"))
+	}
+	return filter
 }
 
 // share reads Range.Group, if it comes next.

@@ -61,6 +61,7 @@ func records() map[string][2]record {
 		"staged": {&PreparedRecord{Participants: []placement.PartitionID{3, 270}, Home: 7, At: 100, Deadline: 200, Born: 10, Intents: []Intent{
 			{Collection: 1, ID: "a", Version: 3, Body: []byte{0x80}},
 		}}, &PreparedRecord{}},
+		"filter":    {&PreparedRecord{Ranges: []Range{{Collection: 1, Filter: "f"}, {Collection: 2, Filter: "g", Group: Share{Epoch: 5, Partitions: 3}}}}, &PreparedRecord{}},
 		"scan":      {&PreparedRecord{Ranges: []Range{{Collection: 2, At: 9, Group: Share{Epoch: 5, Partitions: 3}}}}, &PreparedRecord{}},
 		"committed": {&CommittedRecord{At: 77, Participants: []placement.PartitionID{0, 270, 3}}, &CommittedRecord{}},
 		"tombstone": {&Tombstone{State: Refused}, &Tombstone{}},
@@ -72,6 +73,7 @@ var goldenRecords = map[string]string{
 	"staged":    "0202038e0207000000000000006400000000000000c8000000000000000a000001010161000300000000000000000180",
 	"committed": "01000000000000004d03008e0203",
 	"scan":      "010000000000000000000000000000000000000000000000000000010000050302000000000000000000000900",
+	"filter":    "01000000000000000000000000000000000000000000000000000002000100016601000000000000000000000000010001670000050302000000000000000000000000",
 	"tombstone": "0102",
 }
 

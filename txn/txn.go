@@ -80,7 +80,14 @@ type Range struct {
 	// Group, unless it is zero, extends a range of IDs to all partitions of the participant's shard group. It needs
 	// cluster level 5.
 	Group Share
+
+	// Filter, unless it is empty, narrows a range of IDs to the documents that satisfy it before or after a write.
+	// It has the language of a partial index of version 2, and needs cluster level 5.
+	Filter string
 }
+
+// MaxFilterBytes bounds Range.Filter.
+const MaxFilterBytes = 4 << 10
 
 // Share identifies the partitions that one placement map gives to a shard group.
 type Share struct {

@@ -2971,6 +2971,8 @@ func (m *FeedEvent) decode(r *reader) {
 func (m *FindPage) AppendTo(dst []byte) []byte {
 	n := 13
 	switch {
+	case len(m.Filter) != 0:
+		n = 15
 	case m.Ranked:
 		n = 14
 	}
@@ -3004,6 +3006,10 @@ func (m *FindPage) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendBool(dst, m.Ranked)
+	if n == 14 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Filter)
 	return dst
 }
 
@@ -3049,6 +3055,7 @@ func (m *FindPage) decode(r *reader) {
 		r.close(list)
 	}
 	m.Ranked = r.bool()
+	m.Filter = r.bytes()
 	r.close(outer)
 }
 
@@ -9740,11 +9747,20 @@ func (m *TxnPart) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *TxnRange) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 4)
+	n := 4
+	switch {
+	case len(m.Filter) != 0:
+		n = 5
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Prefix)
 	dst = appendID(dst, m.From)
 	dst = appendID(dst, m.To)
 	dst = msgp.AppendUint64(dst, m.At)
+	if n == 4 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Filter)
 	return dst
 }
 
@@ -9760,6 +9776,7 @@ func (m *TxnRange) decode(r *reader) {
 	m.From = r.id()
 	m.To = r.id()
 	m.At = r.uint64()
+	m.Filter = r.bytes()
 	r.close(outer)
 }
 

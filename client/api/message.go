@@ -307,6 +307,8 @@ type TxnRange struct {
 	Prefix   string `wire:"shared"`
 	From, To string `wire:"id,shared"`
 	At       uint64
+	// Filter is FindPage.Filter of the query that has read the range.
+	Filter []byte `wire:"shared,optional"`
 }
 
 // TxnSearch is a part of an index that a transaction has searched at At: the keys from From up to,

@@ -143,4 +143,6 @@ type FindPage struct {
 	Narrow   bool
 	Searches []TxnSearch `wire:"items"`
 	Ranked   bool        `wire:"optional"` // Docs are in the order of their scores or of their insertion, not of their IDs
+	// Filter, in a transaction, is a condition that every match satisfies. The result depends on no other document.
+	Filter []byte `wire:"shared,optional"`
 }

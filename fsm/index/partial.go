@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 )
 
@@ -28,6 +29,16 @@ type Condition struct {
 var partialOps = map[string]Op{"$eq": Equal, "$lt": Less, "$lte": LessOrEqual, "$gt": Greater, "$gte": GreaterOrEqual}
 
 const partialForm = `a partial index's filter compares fields with constants, as in {"status": "open", "total": {"$gte": 100}}`
+
+// OfFilter returns an index that exists only for Matches. Its rules never change, so Apply may evaluate the filter.
+func OfFilter(filter doc.Raw) (*Index, error) {
+	return New(&api.IndexSpec{Version: Version2, Fields: []api.IndexField{{Path: "unused"}}, Partial: filter})
+}
+
+// Matches reports whether a document exists, and satisfies the filter of a partial index.
+func (x *Index) Matches(id string, body doc.Raw) bool {
+	return len(body) > 0 && x.holds(&x.partial, x.Indexed(id, body))
+}
 
 // readPartial reads the conditions of a filter, all of which must hold:
 //

@@ -444,23 +444,26 @@ func Once(n int) bool { return rand.IntN(n) == 0 }
 
 // What happens to partitions that move between shard groups.
 const (
-	MoveFenceServes    Name = "move-fence-serves"    // the source goes on serving what it has fenced
-	MoveChangesLost    Name = "move-changes-lost"    // what is written while rows are sent stays behind
-	MoveLargeBatchLost Name = "move-large-batch"     // only the changes of a large batch stay behind
-	MoveIntentsLeft    Name = "move-intents-left"    // prepared transactions stay behind
-	MoveRequestsUnseen Name = "move-requests-unseen" // the target takes retries of what the source has done for new requests
-	MoveClockLeft      Name = "move-clock-left"      // the target writes below what the source has promised
-	MoveIndexesUnkept  Name = "move-indexes-unkept"  // the target's indexes lack what has arrived
-	MoveUnfenceLate    Name = "move-unfence-late"    // the end of an older move opens what a newer one has fenced
-	MoveCommittedEarly Name = "move-committed-early" // a move is committed before the target has everything
-	MoveBesideSearch   Name = "move-beside-search"   // a transaction trusts an index search from before a partition came or went
-	MoveNotesOne       Name = "move-notes-one"       // only one of the partitions that leave together learns of writes
-	MoveBesideScan     Name = "move-beside-scan"     // a partition leaves a group in which a scan is locked
-	ScanShareUnchecked Name = "scan-share-unchecked" // a group validates a scan although it has other partitions
-	ScanAttemptsMixed  Name = "scan-attempts-mixed"  // a scan commits with the locks of two placement maps
-	ScanLocksOne       Name = "scan-locks-one"       // a scan's lock covers only its participant
-	IDsAfterDelete     Name = "ids-after-delete"     // a scan at a timestamp follows IDs that a later delete has removed
-	MoveBesideValues   Name = "move-beside-values"   // a partition moves while a unique index is being built
+	MoveFenceServes     Name = "move-fence-serves"     // the source goes on serving what it has fenced
+	MoveChangesLost     Name = "move-changes-lost"     // what is written while rows are sent stays behind
+	MoveLargeBatchLost  Name = "move-large-batch"      // only the changes of a large batch stay behind
+	MoveIntentsLeft     Name = "move-intents-left"     // prepared transactions stay behind
+	MoveRequestsUnseen  Name = "move-requests-unseen"  // the target takes retries of what the source has done for new requests
+	MoveClockLeft       Name = "move-clock-left"       // the target writes below what the source has promised
+	MoveIndexesUnkept   Name = "move-indexes-unkept"   // the target's indexes lack what has arrived
+	MoveUnfenceLate     Name = "move-unfence-late"     // the end of an older move opens what a newer one has fenced
+	MoveCommittedEarly  Name = "move-committed-early"  // a move is committed before the target has everything
+	MoveBesideSearch    Name = "move-beside-search"    // a transaction trusts an index search from before a partition came or went
+	MoveNotesOne        Name = "move-notes-one"        // only one of the partitions that leave together learns of writes
+	MoveBesideScan      Name = "move-beside-scan"      // a partition leaves a group in which a scan is locked
+	ScanShareUnchecked  Name = "scan-share-unchecked"  // a group validates a scan although it has other partitions
+	ScanAttemptsMixed   Name = "scan-attempts-mixed"   // a scan commits with the locks of two placement maps
+	ScanLocksOne        Name = "scan-locks-one"        // a scan's lock covers only its participant
+	FilterNewOnly       Name = "filter-new-only"       // a scan's filter is not applied to the version that was read
+	FilterUnlocked      Name = "filter-unlocked"       // a write may match the filter of a prepared scan
+	FilterIntentsUnseen Name = "filter-intents-unseen" // a scan's filter is not applied to prepared writes
+	IDsAfterDelete      Name = "ids-after-delete"      // a scan at a timestamp follows IDs that a later delete has removed
+	MoveBesideValues    Name = "move-beside-values"    // a partition moves while a unique index is being built
 )
 
 // Erasure.

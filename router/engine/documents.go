@@ -69,8 +69,8 @@ func (s *Session) commitAudited(ctx context.Context, req *api.CommitRequest) (*a
 	return nil, e
 }
 
-// confineRanges keeps a client from probing hidden documents with the ranges of a commit, whose bounds and
-// timestamps it can choose. Under a policy a range covers a whole partition key, or the collection.
+// confineRanges keeps a client from probing hidden documents with the ranges of a commit, whose bounds, filters
+// and timestamps it can choose. Under a policy a range covers a whole partition key, or the collection.
 func (s *Session) confineRanges(req *api.CommitRequest) *api.Error {
 	scope := s.e.Auth.ScopeOf(s.caller)
 	for i := range req.Collections {
@@ -84,6 +84,7 @@ func (s *Session) confineRanges(req *api.CommitRequest) *api.Error {
 		coll, _ := s.e.Opts.Placement.View().Collection(c.Name)
 		for j, g := range c.Ranges {
 			if g.From != "" && g.From == g.To {
+				c.Ranges[j].Filter = nil
 				continue
 			}
 			c.Ranges[j] = api.TxnRange{At: g.At}

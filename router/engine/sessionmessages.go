@@ -88,6 +88,7 @@ func (s *Session) SessionQuery(ctx context.Context, req *api.SessionQueryRequest
 		return nil, e
 	}
 	page.Named, page.IDs, page.Narrow, page.Searches = false, nil, false, nil // they are in the read set
+	page.Filter = nil
 	for n, size := 0, 0; n < len(page.Docs); n++ {
 		if size >= queryPageBytes || n == api.MaxItems {
 			if err := send(&api.FindPage{Docs: page.Docs[:n], Shown: page.Shown, Time: page.Time}); err != nil {

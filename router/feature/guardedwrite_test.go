@@ -229,6 +229,10 @@ func TestGuardedCommitReads(t *testing.T) {
 		if router.CodeOf(hit) != api.CodeTxnConflict || router.CodeOf(miss) != api.CodeTxnConflict || strings.Contains(hit.Error(), "secret") {
 			t.Errorf("ranges tell hidden IDs: %v; %v", hit, miss)
 		}
+		filtered := api.TxnCollection{Ranges: []api.TxnRange{{At: before, Filter: c.value(`{"owner":"nobody"}`)}}}
+		if err := commit(filtered); router.CodeOf(err) != api.CodeTxnConflict {
+			t.Errorf("a filter tells hidden values: %v", err)
+		}
 		if err := commit(api.TxnCollection{Searches: []api.TxnSearch{{Index: 1, At: before}}}); router.CodeOf(err) != api.CodeNotAllowed {
 			t.Errorf("a range of an index: %v", err)
 		}

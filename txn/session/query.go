@@ -256,13 +256,13 @@ func (cur *Cursor) closeLocked(cause error) error {
 }
 
 // dependLocked adds to the read set what the result depends on: the documents and index ranges that the
-// response names, or else the range of IDs that the query has covered.
+// response names, or else the possible matches in the range of IDs that the query has covered.
 func (cur *Cursor) dependLocked() error {
 	tx, c, page := cur.tx, cur.c, &cur.page
 	op, at := c.op(cur.op, ""), uint64(tx.readAt)
 	var ranges []api.TxnRange
 	if !page.Named {
-		covered := api.TxnRange{Prefix: cur.req.Prefix, From: cur.req.After, At: at}
+		covered := api.TxnRange{Prefix: cur.req.Prefix, From: cur.req.After, At: at, Filter: slices.Clone(page.Filter)}
 		if len(cur.req.Sort) == 0 && !page.Ranked && len(page.Docs)+len(page.Cursor) > 0 {
 			covered.To = cur.last
 		}
@@ -272,7 +272,7 @@ func (cur *Cursor) dependLocked() error {
 		ranges = append(ranges, api.TxnRange{From: id, To: id, At: at})
 	}
 	for _, r := range ranges {
-		if err := tx.growLocked(op, 1, len(r.Prefix)+len(r.From)+len(r.To)+16); err != nil {
+		if err := tx.growLocked(op, 1, len(r.Prefix)+len(r.From)+len(r.To)+len(r.Filter)+16); err != nil {
 			return err
 		}
 		c.ranges = append(c.ranges, r)

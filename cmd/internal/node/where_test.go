@@ -122,6 +122,7 @@ func TestQueriesInTransactions(t *testing.T) {
 		conflict bool
 	}{
 		{"nobody else", func() error { return nil }, false},
+		{"one that never matches", func() error { _, err := shifts.Update(t.Context(), "s7", client.Inc("n", 1)); return err }, false},
 		{"a phantom", func() error { _, err := shifts.Put(t.Context(), "s99", client.D{"on": true}); return err }, true},
 		{"one that does not match any more", func() error { _, err := shifts.Update(t.Context(), "s1", client.Set("on", false)); return err }, true},
 	} {

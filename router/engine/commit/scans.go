@@ -17,6 +17,8 @@ const (
 	// prepared. rangeBytes is the memory of a range without its bounds.
 	maxSpread  = 512 << 20
 	rangeBytes = 100
+	// maxFilters bounds the filters of a transaction, which every write into its ranges evaluates while it is prepared.
+	maxFilters = 256
 )
 
 // participants are the parts of a transaction, by partition.
@@ -39,6 +41,16 @@ func (t *Transaction) addRange(p placement.PartitionID, r txn.Range) {
 	part.Ranges = append(part.Ranges, r)
 }
 
+// filterOf returns the filter by which the shard groups validate a range. Without one, any write into it conflicts.
+func (t *Transaction) filterOf(v *placement.View, r *api.TxnRange) string {
+	isSingle := r.From != "" && r.From == r.To
+	if len(r.Filter) == 0 || len(r.Filter) > txn.MaxFilterBytes || isSingle || t.filters == maxFilters || v.Level < placement.Level5 {
+		return ""
+	}
+	t.filters++
+	return string(r.Filter)
+}
+
 // HasScanned reports whether the transaction depends on every partition, besides its Parts.
 func (t *Transaction) HasScanned() bool { return len(t.scans) > 0 }
 
@@ -49,7 +61,7 @@ func (t *Transaction) checkScans(v *placement.View) *api.Error {
 		copies = len(v.Owners)
 	}
 	for i, r := range t.scans {
-		bytes += rangeBytes + len(r.Prefix) + len(r.From) + len(r.To)
+		bytes += rangeBytes + len(r.Prefix) + len(r.From) + len(r.To) + len(r.Filter)
 		if bytes*copies > maxSpread {
 			return api.Refuse(api.CodeTooManyItems, "%s: the transaction has read %d ranges or more that lie in all %d partitions, "+
 				"which is too much to check (split it, or read ranges within the collection's separator)", t.names[r.Collection], i+1, len(v.Owners))

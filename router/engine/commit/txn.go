@@ -217,6 +217,7 @@ type Transaction struct {
 	By          audit.By // the actor, for audited collections
 	Parts       participants
 	scans       []txn.Range  // in every partition
+	filters     int          // of all ranges
 	sent        participants // by Run: Parts with the scans
 	order       txn.Order    // of every part
 	Coordinator placement.PartitionID
@@ -424,6 +425,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			} else if sep := coll.Options.Separator; sep != "" && strings.Contains(g.Prefix, sep) {
 				p = router.PartitionOf(v, coll, g.Prefix)
 			}
+			rg.Filter = t.filterOf(v, g)
 			t.addRange(p, rg)
 		}
 		for j := range c.Searches {

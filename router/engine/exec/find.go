@@ -19,6 +19,7 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/running"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -245,6 +246,8 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 	}
 	if f.named != nil && len(f.named) <= maxDependencies {
 		page.Named, page.IDs = true, f.named
+	} else if f.dependsOnMatches() {
+		page.Filter = plan.Necessary(f.query.Filter, txn.MaxFilterBytes)
 	}
 	err = f.finish(ctx, page)
 	if err == nil && q.Upsert && f.query.Update != nil && len(q.Cursor) == 0 && len(page.Docs) == 0 && f.past.ID == q.After {
@@ -255,6 +258,12 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 		f.target.describe(page)
 	}
 	return page, err
+}
+
+// dependsOnMatches reports whether a transaction's commit may validate a scan by its filter. Scores depend on other
+// documents too, and under a policy the filter does not apply to the stored ones.
+func (f *findExecution) dependsOnMatches() bool {
+	return f.want.Narrow && f.optimistic == nil && f.query.Rank == nil && !hides(f.rules) && f.view.Level >= placement.Level5
 }
 
 // firstBatch runs the plan in the groups that a unique or global index names, or else in all that may have documents.

@@ -411,6 +411,7 @@ class FindPage:
     narrow: bool = False
     searches: list[TxnSearch] = dataclasses.field(default_factory=list)
     ranked: bool = False
+    filter: bytes = b""
 
 
 @dataclasses.dataclass(slots=True)
@@ -1321,7 +1322,7 @@ LAYOUTS: dict[type[Any], str] = {
     Event: "string uint64 string document document uint64 string",
     EventsPage: "[]Event string bool",
     FeedEvent: "bytes uint64 uint32 bool uint32 string uint32 *CollectionInfo Document Document bool string?",
-    FindPage: "[]Document bool bytes uint64 uint64 bytes bool []id bool Cost []IndexUse bool []TxnSearch bool?",
+    FindPage: "[]Document bool bytes uint64 uint64 bytes bool []id bool Cost []IndexUse bool []TxnSearch bool? bytes?",
     FindRequest: "string string uint8 bytes bytes bytes bytes string bytes bytes bool []Document uint64 uint64 id bytes uint32 uint32 uint64 string bytes bool string bool bool uint8 uint64 uint64 uint64 bool bytes bool bool uint64 bool string bytes? bool? bool? bool? uint32? bool?",
     GetReply: "[]GetResult uint64 Cost",
     GetRequest: "string uint64 bool []id uint64 uint64 bool uint32",

@@ -143,6 +143,7 @@ var (
 	moves           = catcher{ring: "unit", pkg: "fsm", run: "^TestMoves$", seconds: 30}
 	moveBatches     = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestMoveBatchBesideWritesAndAStop$", seconds: 10}
 	movesSearch     = catcher{ring: "unit", pkg: "fsm", run: "^TestMoveBesideSearch$", seconds: 10}
+	scanFilters     = catcher{ring: "unit", pkg: "fsm", run: "^TestFilteredRange", seconds: 10}
 	scanLocks       = catcher{ring: "unit", pkg: "fsm", run: "^TestGroupRangeLocks$", seconds: 10}
 	scanMoves       = catcher{ring: "unit", pkg: "fsm", run: "^TestGroupRangeBesideMoves$", seconds: 10}
 	scanAttempts    = catcher{ring: "unit", pkg: "router/engine/commit", run: "^TestScanIgnoresEarlierVotes$", seconds: 10}
@@ -536,6 +537,9 @@ var table = []row{
 	{mutant.MoveBesideScan, "a partition leaves a group in which a scan is locked", scanMoves, `leaves beside a scan`, 1},
 	{mutant.ScanShareUnchecked, "a group validates a scan although it has other partitions", scanMoves, `other partitions`, 1},
 	{mutant.ScanLocksOne, "a scan's lock covers only its participant", scanLocks, `writes into a locked range`, 1},
+	{mutant.FilterNewOnly, "a scan's filter is not applied to the version that was read", scanFilters, `the vote is`, 1},
+	{mutant.FilterUnlocked, "a write may match the filter of a prepared scan", scanFilters, `beside a prepared scan`, 1},
+	{mutant.FilterIntentsUnseen, "a scan's filter is not applied to prepared writes", scanFilters, `beside a prepared write`, 1},
 	{mutant.ScanAttemptsMixed, "a scan commits with the locks of two placement maps", scanAttempts, `another attempt`, 1},
 	{mutant.IDsAfterDelete, "a scan at a timestamp follows IDs that a later delete has removed", datedIDs, `got .*, want`, 1},
 	{mutant.MoveBesideValues, "a partition moves while a unique index is being built", movesTold, `moves.txt differs`, 3},

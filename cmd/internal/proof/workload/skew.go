@@ -169,11 +169,14 @@ func (w *skew) whole(ctx context.Context, a *attempt, s Session, collection stri
 		if w.timed {
 			return a.find(ctx, w.full(collection), byTime(filter, s.Rng), ids, key)
 		}
-		switch s.Rng.IntN(3) {
+		switch s.Rng.IntN(4) {
 		case 0: // the commit depends on these documents only
 			filter = client.D{"$in": ids}
 		case 1: // and here on the part of the index that has all documents
 			return a.find(ctx, w.full(collection), byValue(filter), ids, key)
+		case 2: // and here on the documents that match, before or after a write
+			prefix := fmt.Sprint(place, separator)
+			filter = client.D{"$gte": prefix, "$lt": prefix + "\x7f"}
 		}
 		return a.find(ctx, w.full(collection), client.D{"_id": filter}, ids, key)
 	}
