@@ -63,14 +63,19 @@ func readCache(total int64, nodes int) int64 {
 	return min(max(total/64/int64(nodes), 16<<20), 512<<20)
 }
 
-// machineMemory is what this process may have at most; 0: nobody knows.
-func machineMemory() int64 {
-	total := int64(0)
+// physicalMemory is what the machine has; 0: it is unknown.
+func physicalMemory() int64 {
 	if fs, err := procfs.NewDefaultFS(); err == nil {
 		if m, err := fs.Meminfo(); err == nil && m.MemTotalBytes != nil {
-			total = int64(*m.MemTotalBytes)
+			return int64(*m.MemTotalBytes)
 		}
 	}
+	return 0
+}
+
+// machineMemory is what this process may have at most; 0: nobody knows.
+func machineMemory() int64 {
+	total := physicalMemory()
 	if limit, err := memlimit.FromCgroup(); err == nil && limit < uint64(total) {
 		total = int64(limit)
 	}

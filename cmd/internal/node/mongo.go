@@ -9,8 +9,11 @@ import (
 	"regexp"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/protocol/mongo"
@@ -54,6 +57,7 @@ func (n *Node) serveMongo() {
 		},
 		Unavailable: n.unavailable,
 		CPUTime:     func() time.Duration { return time.Duration(n.load().CPUMicros) * time.Microsecond },
+		Host:        n.measureHost,
 		Logins:      n.logins,
 		Logger:      log,
 		Version:     Version,
@@ -75,6 +79,20 @@ func (n *Node) serveMongo() {
 			n.die(fmt.Errorf("port for MongoDB's clients failed: %w", err))
 		}
 	})
+}
+
+// measureHost leaves out the figures that the system does not report.
+func (n *Node) measureHost() mongo.Host {
+	h := mongo.Host{MemoryBytes: uint64(physicalMemory()), MemoryLimitBytes: uint64(machineMemory())}
+	if p, err := procfs.Self(); err == nil {
+		if s, err := p.Stat(); err == nil {
+			h.ResidentBytes, h.VirtualBytes = uint64(s.ResidentMemory()), uint64(s.VirtualMemory())
+		}
+	}
+	if s, err := vfs.SpaceOf(n.cfg.FS, n.cfg.DataDir); err == nil {
+		h.DiskBytes, h.DiskUsedBytes = s.TotalBytes, s.TotalBytes-min(s.FreeBytes, s.TotalBytes)
+	}
+	return h
 }
 
 // planCaches returns the plan caches of the node's replicas by shard group.

@@ -88,6 +88,7 @@ func TestDatabaseUsers(t *testing.T) {
 		`{"aggregate":"c","pipeline":[{"$changeStream":{}}],"cursor":{}}`, `{"aggregate":"c","pipeline":[{"$out":"copy"}],"cursor":{}}`,
 		`{"aggregate":"c","pipeline":[{"$merge":"merged"}],"cursor":{}}`, `{"create":"v","viewOn":"c","pipeline":[]}`, `{"find":"v"}`,
 		`{"renameCollection":"shop.copy","to":"shop.merged","dropTarget":true,"$db":"admin"}`, `{"dropIndexes":"c","index":"n"}`, `{"drop":"merged"}`,
+		`{"splitVector":"shop.c","keyPattern":{"_id":1},"force":true}`,
 		`{"dbStats":1}`, `{"collStats":"c"}`, `{"explain":{"find":"c"}}`, `{"profile":2}`, `{"find":"system.profile"}`,
 	} {
 		app(command, ok)
@@ -103,6 +104,8 @@ func TestDatabaseUsers(t *testing.T) {
 		`{"aggregate":1,"pipeline":[{"$changeStream":{}}],"cursor":{},"$db":"bank"}`, `{"aggregate":1,"pipeline":[{"$changeStream":{"allChangesForCluster":true}}],"cursor":{},"$db":"admin"}`,
 		`{"aggregate":"c","pipeline":[{"$out":{"db":"bank","coll":"c"}}],"cursor":{}}`, `{"renameCollection":"shop.c","to":"bank.c","$db":"admin"}`,
 		`{"createUser":"x","pwd":"p","roles":[]}`, `{"updateUser":"app","roles":["dbOwner"]}`, `{"updateUser":"app","roles":[]}`, `{"updateUser":"owner","pwd":"x"}`,
+		`{"splitVector":"bank.secret","keyPattern":{"_id":1},"force":true}`, `{"top":1,"$db":"admin"}`,
+		`{"getDiagnosticData":1,"$db":"admin"}`,
 		`{"profile":2,"$db":"bank"}`, `{"find":"system.profile","$db":"bank"}`, `{"find":"databases","$db":"config"}`,
 		`{"aggregate":"secret","pipeline":[{"$collStats":{"latencyStats":{}}}],"cursor":{},"$db":"bank"}`, `{"aggregate":"secret","pipeline":[{"$indexStats":{}}],"cursor":{},"$db":"bank"}`,
 	} {

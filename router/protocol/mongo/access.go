@@ -23,7 +23,7 @@ var changing = map[string]api.Rights{
 // watching has the commands that tell of the server, and need the right to monitor or operate it.
 var watching = map[string]bool{
 	"serverStatus": true, "hostInfo": true, "getCmdLineOpts": true, "getLog": true, "getParameter": true, "replSetGetStatus": true, "replSetGetConfig": true,
-	"listShards": true, "balancerStatus": true,
+	"listShards": true, "balancerStatus": true, "top": true, "getDiagnosticData": true,
 }
 
 // strangers has the commands of clients that have not logged in, or whose login has ended. Those on cursors
@@ -106,13 +106,13 @@ func (c *call) refresh(ctx context.Context, cur *cursor) error {
 		return router.AsError(c.s.o.Engine.Reads.CheckLookups(ctx, cur.lookups))
 	}
 	outdated := slices.ContainsFunc(cur.reads, func(on string) bool { return c.scope.Covers(cur.scope, on) != nil })
-	if !outdated && (cur.waiting != nil || cur.stream.feed.Buffered() > 0) {
+	if !outdated && cur.holdsEvents() {
 		outdated = c.s.o.Engine.Reads.CheckLookups(ctx, cur.lookups) != nil
 	}
 	if outdated {
 		cur.rewindStream()
 	}
-	if cur.waiting == nil && cur.stream.feed.Buffered() == 0 {
+	if !cur.holdsEvents() {
 		cur.lookups.Clear()
 	}
 	cur.scope = c.scope

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -15,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/router/engine/feed"
+	"github.com/impossibledb/idb/router/engine/follow"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -57,11 +59,13 @@ var streamOptions = shapes{
 // streamEvents is a pipeline's source without an end: no document means that there is none now.
 type streamEvents struct {
 	s    *Server
+	user *engine.Session
 	feed *engine.Subscription
 	one  bool // of a single collection: it ends when that is dropped
 
 	full, before string // as the options have them
 	expanded     bool
+	splits       bool // the pipeline ends with splitStage
 
 	until  time.Time    // how long Next may wait
 	asked  bool         // since until was set
@@ -69,6 +73,9 @@ type streamEvents struct {
 	last   doc.Raw      // the token of the last document that Next gave
 	over   bool         // nothing follows
 	unsent []byte       // the feed's token before the document that waits in the cursor
+
+	prior, lastPlace []byte // the feed's tokens before and after the last event that Next gave
+	split            splitEvent
 }
 
 // openStream answers an aggregate that begins with $changeStream.
@@ -79,7 +86,7 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	if err != nil {
 		return err
 	}
-	s := &streamEvents{s: c.s, full: "default", before: "off", expanded: o.flag("showExpandedEvents")}
+	s := &streamEvents{s: c.s, user: c.engine, full: "default", before: "off", expanded: o.flag("showExpandedEvents")}
 	if o.has("fullDocument") {
 		s.full = o.text("fullDocument")
 	}
@@ -99,11 +106,12 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	for _, name := range []string{"resumeAfter", "startAfter"} {
 		if o.has(name) {
 			begins++
-			var drop *feed.Change
-			if req.From, drop, err = parseToken(o.get(name), name == "startAfter"); err != nil {
+			at, err := parseToken(o.get(name), name == "startAfter")
+			if err != nil {
 				return err
 			}
-			if drop != nil && !isNumber(c.list[0].value) {
+			req.From, s.split = at.position, at.split
+			if drop := at.drop; drop != nil && !isNumber(c.list[0].value) {
 				s.drop, s.last = drop, s.tokenOf(tokenDrop, drop.Time, drop.Place)
 			}
 		}
@@ -116,12 +124,13 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	if begins > 1 {
 		return refuse(40674, "Only one type of resume option is allowed, but multiple were found.")
 	}
-	rest := pipeline.Array(pipeline.Elements(steps)[1:])
-	for it := rest.Iter(); it.Next(); {
-		one := it.Value().Iter()
-		if one.Next() && !streamStages[string(one.Key())] {
-			return refuse(codeIllegalOperation, "%s is not permitted in a $changeStream pipeline", one.Key())
-		}
+	rest, splits, err := streamStagesOf(steps)
+	if err != nil {
+		return err
+	}
+	s.splits = splits
+	if s.split.inProgress() && !splits {
+		return streamFatal("To resume from a split event, the $changeStream pipeline must include a " + splitStage + " stage")
 	}
 	p, err := pipeline.Parse(rest, &pipeline.Env{Query: c.options(), Budget: c.s.o.Engine.Memory.Operators}, "")
 	if err != nil {
@@ -197,20 +206,17 @@ func (c *cursor) streamBatch(ctx context.Context, r *reply, name string, most in
 	token := s.token()
 	for n := 0; most < 0 || n < most; n++ {
 		if c.waiting == nil {
-			s.unsent = s.feed.Token()
-			d, err := c.from.Next(ctx)
+			d, err := c.nextEvent(ctx)
+			if err == nil && n == 0 && len(s.split.unsent) > 0 {
+				err = s.split.sendFragment(r)
+			}
 			if err != nil {
-				return streamError(err)
+				return err
 			}
 			if d == nil {
 				token = s.token()
 				break
 			}
-			if !fieldOf(d, doc.FieldID).Equal(s.last) {
-				return &Error{Code: codeStreamFatal, Labels: []string{labelNotResumable},
-					Text: "the pipeline changes or removes the _id of events, by which drivers resume (leave it as it is)"}
-			}
-			c.run.Gave(1)
 			before := r.mark()
 			r.name(0x03, itoa(n))
 			at := len(r.b)
@@ -230,7 +236,7 @@ func (c *cursor) streamBatch(ctx context.Context, r *reply, name string, most in
 		token, s.until = s.last, time.Time{} // what else there is comes along
 	}
 	r.end()
-	c.ended = s.over && c.waiting == nil && s.drop == nil
+	c.ended = s.over && c.waiting == nil && s.drop == nil && !s.split.inProgress()
 	if c.ended {
 		c.from.Close()
 	}
@@ -240,10 +246,46 @@ func (c *cursor) streamBatch(ctx context.Context, r *reply, name string, most in
 	return nil
 }
 
+// nextEvent returns the next result of the pipeline. It returns nil if there is none now, or if fragments are next.
+func (c *cursor) nextEvent(ctx context.Context) (doc.Raw, error) {
+	s := c.stream
+	if len(s.split.unsent) > 0 {
+		return nil, nil
+	}
+	s.unsent = s.feed.Token()
+	d, err := c.from.Next(ctx)
+	switch {
+	case err != nil:
+		return nil, streamError(err)
+	case d == nil:
+		return nil, nil
+	case !fieldOf(d, doc.FieldID).Equal(s.last):
+		return nil, streamFatal("the pipeline changes or removes the _id of events, by which drivers resume (leave it as it is)")
+	}
+	c.run.Gave(1)
+	if err := s.divide(d); err != nil || s.split.inProgress() {
+		return nil, err
+	}
+	return d, nil
+}
+
+// streamFatal is an error after which drivers do not resume.
+func streamFatal(text string) error {
+	return &Error{Code: codeStreamFatal, Labels: []string{labelNotResumable}, Text: text}
+}
+
+// holdsEvents reports whether a change stream has read events that the client has not got.
+func (c *cursor) holdsEvents() bool {
+	return c.waiting != nil || c.stream.feed.Buffered() > 0 || len(c.stream.split.unsent) > 0
+}
+
 // rewindStream drops the events that the client has not got, which are then read again.
 func (c *cursor) rewindStream() {
 	switch s := c.stream; {
 	case s.over || s.drop != nil: // what remains is about the collection, and has no document
+	case s.split.inProgress():
+		s.split.unsent, s.split.bytes = nil, 0
+		s.feed.Rewind(s.split.from)
 	case c.waiting != nil:
 		c.waiting = nil
 		s.feed.Rewind(s.unsent)
@@ -254,6 +296,9 @@ func (c *cursor) rewindStream() {
 
 // token is the place behind all events that Next has gone through.
 func (s *streamEvents) token() doc.Raw {
+	if s.split.inProgress() {
+		return s.split.token
+	}
 	if s.over || s.drop != nil {
 		return s.last
 	}
@@ -284,10 +329,15 @@ func (s *streamEvents) Next(ctx context.Context) (doc.Raw, error) {
 		if s.feed.Buffered() == 0 && (s.until.IsZero() || s.asked && !time.Now().Before(s.until)) {
 			return nil, nil
 		}
-		s.asked = true
+		s.asked, s.prior = true, s.feed.Token()
 		e, err := s.feed.Next(ctx, time.Until(s.until))
 		if e == nil {
 			return nil, err
+		}
+		if s.splits { // it has room for both versions
+			if err := follow.Uncut(ctx, s.user, &e.FeedEvent); err != nil {
+				return nil, err
+			}
 		}
 		d, err := s.document(e)
 		if d != nil || err != nil {
@@ -298,7 +348,7 @@ func (s *streamEvents) Next(ctx context.Context) (doc.Raw, error) {
 }
 
 // Held is what the feed has fetched.
-func (s *streamEvents) Held(bool) int { return s.feed.Buffered() }
+func (s *streamEvents) Held(bool) int { return s.feed.Buffered() + s.split.bytes }
 
 // Close ends the history lease in the background.
 func (s *streamEvents) Close() {
@@ -320,7 +370,7 @@ func (s *streamEvents) event(e *feed.Change, what string, own ...field) doc.Raw 
 	} else if s.drop != nil {
 		kind = tokenDrop
 	}
-	s.last = s.tokenOf(kind, e.Time, e.Place)
+	s.last, s.lastPlace = s.tokenOf(kind, e.Time, e.Place), e.Place
 	d := doc.AppendMapHead(nil, 4+len(own))
 	d = append(doc.AppendString(d, "_id"), s.last...)
 	d = doc.AppendString(doc.AppendString(d, "operationType"), what)
@@ -449,7 +499,7 @@ func parseTransactionLabel(label []byte) (lsid doc.Raw, number int64) {
 
 // A resume token is hexadecimal digits:
 //
-//	tokenTime u8 | cluster time u64 | kind u8 | of tokenDrop only: the time of the drop u64 | a subscription's token
+//	tokenTime u8 | cluster time u64 | kind u8 | what the kind adds | a subscription's token
 //
 // The first two are as in MongoDB's tokens, for connectors that read the time. Below cluster level 4 a token
 // begins with its kind, because older nodes read no other.
@@ -457,23 +507,37 @@ const (
 	tokenTime  byte = 0x82
 	tokenPlace byte = 1 // the stream goes on
 	tokenEnd   byte = 2 // of the invalidate event
-	tokenDrop  byte = 3 // the stream's collection was dropped, and the invalidate event follows
+	tokenDrop  byte = 3 // the stream's collection was dropped, and the invalidate event follows. It adds the time u64
+
+	tokenFragment byte = 4 // fragments of the next event follow. It adds a fragmentHead
 )
 
 func (s *streamEvents) tokenOf(kind byte, at uint64, position []byte) doc.Raw {
+	b := []byte{kind}
+	if kind == tokenDrop {
+		b = binary.BigEndian.AppendUint64(b, at)
+	}
+	return s.encodeToken(position, append(b, position...))
+}
+
+// encodeToken puts the time of a position before the rest of a token, which begins with its kind.
+func (s *streamEvents) encodeToken(position, rest []byte) doc.Raw {
 	var b []byte
 	if s.s.o.Engine.Opts.Placement.View().Level >= placement.Level4 {
 		t := clusterTime(feed.PositionTime(position))
 		b = binary.BigEndian.AppendUint64([]byte{tokenTime}, uint64(t.Seconds)<<32|uint64(t.Counter))
 	}
-	if b = append(b, kind); kind == tokenDrop {
-		b = binary.BigEndian.AppendUint64(b, at)
-	}
-	return doc.AppendString(doc.AppendString(doc.AppendMapHead(nil, 1), "_data"), fmt.Sprintf("%X", append(b, position...)))
+	return doc.AppendString(doc.AppendString(doc.AppendMapHead(nil, 1), "_data"), fmt.Sprintf("%X", append(b, rest...)))
 }
 
-// parseToken reads a resume token. drop is the event of a tokenDrop.
-func parseToken(token doc.Raw, afterEnd bool) (position []byte, drop *feed.Change, err error) {
+// resumePoint is what a resume token says.
+type resumePoint struct {
+	position []byte
+	drop     *feed.Change // the event of a tokenDrop
+	split    splitEvent   // that of a tokenFragment
+}
+
+func parseToken(token doc.Raw, afterEnd bool) (resumePoint, error) {
 	v, _ := doc.Field(token, "_data")
 	text, ok := v.Str()
 	b, err := hex.DecodeString(text)
@@ -482,16 +546,21 @@ func parseToken(token doc.Raw, afterEnd bool) (position []byte, drop *feed.Chang
 	}
 	switch {
 	case !ok:
-		return nil, nil, refuse(40647, "Bad resume token: _data of missing or of wrong type")
+		return resumePoint{}, refuse(40647, "Bad resume token: _data of missing or of wrong type")
 	case text == "":
-		return nil, nil, refuse(40649, "Invalid empty resume token")
+		return resumePoint{}, refuse(40649, "Invalid empty resume token")
 	case err != nil || len(b) < 2:
 	case b[0] == tokenEnd && !afterEnd:
-		return nil, nil, refuse(codeInvalidToken, "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification.")
+		return resumePoint{}, refuse(codeInvalidToken, "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification.")
 	case b[0] == tokenPlace, b[0] == tokenEnd:
-		return b[1:], nil, nil
+		return resumePoint{position: b[1:]}, nil
 	case b[0] == tokenDrop && len(b) > 9:
-		return b[9:], &feed.Change{FeedEvent: api.FeedEvent{Time: binary.BigEndian.Uint64(b[1:]), Place: b[9:]}}, nil
+		drop := api.FeedEvent{Time: binary.BigEndian.Uint64(b[1:]), Place: b[9:]}
+		return resumePoint{position: drop.Place, drop: &feed.Change{FeedEvent: drop}}, nil
+	case b[0] == tokenFragment && len(b) > 1+fragmentHead:
+		split := parseFragmentToken(b[1:])
+		split.token = slices.Clone(token)
+		return resumePoint{position: split.from, split: split}, nil
 	}
-	return nil, nil, refuse(codeInvalidToken, "the resume token was not made by this cluster")
+	return resumePoint{}, refuse(codeInvalidToken, "the resume token was not made by this cluster")
 }

@@ -319,7 +319,7 @@ func (c *conn) answer(m *message, bad error, size int) (more bool, err error) {
 		r.end()
 	}
 	setLength(r.b)
-	c.s.counters.count(name, size, len(r.b))
+	c.s.counters.count(name, m, size, len(r.b))
 	if c.s.o.Observe != nil {
 		c.s.o.Observe(Observation{Command: name, Code: code, Took: time.Since(start), BytesIn: size, BytesOut: len(r.b)})
 	}

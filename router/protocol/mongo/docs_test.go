@@ -32,6 +32,9 @@ var notes = map[string]string{
 	"$collStats":       "First stage only. See [statistics](mongodb-admin.md#statistics).",
 	"$indexStats":      "First stage only. See [statistics](mongodb-admin.md#statistics).",
 	"profile":          "See [the profiler](mongodb-admin.md#the-profiler).",
+	"splitVector":      "See [connectors](mongodb-admin.md#split-a-collection-into-ranges).",
+	"top":              "See [statistics](mongodb-admin.md#statistics).",
+	splitStage:         "Last stage of a [change stream](mongodb.md#change-stream-differences) only.",
 	"$currentOp":       "First stage only.",
 	"$merge":           "Not allowed in a transaction.",
 	"$out":             "Not allowed in a transaction.",
@@ -47,19 +50,20 @@ var notes = map[string]string{
 
 // gaps describe commands and stages that are partially supported.
 var gaps = map[string]string{
-	"abortTransaction": "Collections and indexes created by the transaction remain.",
-	"collMod":          "Sets the [validator](schemas.md), idb's [`accessPolicy`](policies.md), `hidden`, `expireAfterSeconds` and idb's `global` of an index, `viewOn` and `pipeline` of a view, `timeseries` and `expireAfterSeconds` of a time series, `cappedSize` and `cappedMax`, and the [retention](history.md) of a collection with `retentionSeconds` (0: the default; -1: forever) and `keepVersions`. `changeStreamPreAndPostImages` has no effect.",
-	"collStats":        "Sizes cover documents, not indexes.",
-	"create":           "Collections, [time series](mongodb.md#time-series) and views. A [capped collection](collections.md#insertion-order) counts stored bytes. `insertionOrder` is idb's own option.",
-	"createIndexes":    "Unique, sparse, partial, hidden, global, hashed, wildcard, text, geospatial and TTL [indexes](indexes.md).",
-	"find":             "No `showRecordId`.",
-	"getCmdLineOpts":   "Returns no settings.",
-	"getLog":           "Returns no log lines.",
-	"killAllSessions":  "Aborts transactions and closes cursors on this node.",
-	"$planCacheStats":  "First stage only. Lists the indexes and the cost of each [cached plan](query-planner.md#plan-cache) on this node.",
-	"validate":         "Only counts documents. Use `idb check` to compare replicas.",
-	"$search":          "The operators and options of [full-text search](text-search.md).",
-	"$listSessions":    "First stage only. Lists sessions with a transaction on this node.",
+	"abortTransaction":  "Collections and indexes created by the transaction remain.",
+	"collMod":           "Sets the [validator](schemas.md), idb's [`accessPolicy`](policies.md), `hidden`, `expireAfterSeconds` and idb's `global` of an index, `viewOn` and `pipeline` of a view, `timeseries` and `expireAfterSeconds` of a time series, `cappedSize` and `cappedMax`, and the [retention](history.md) of a collection with `retentionSeconds` (0: the default; -1: forever) and `keepVersions`. `changeStreamPreAndPostImages` has no effect.",
+	"collStats":         "Sizes cover documents, not indexes.",
+	"create":            "Collections, [time series](mongodb.md#time-series) and views. A [capped collection](collections.md#insertion-order) counts stored bytes. `insertionOrder` is idb's own option.",
+	"createIndexes":     "Unique, sparse, partial, hidden, global, hashed, wildcard, text, geospatial and TTL [indexes](indexes.md).",
+	"find":              "No `showRecordId`.",
+	"getCmdLineOpts":    "Returns no settings.",
+	"getLog":            "Returns no log lines.",
+	"getDiagnosticData": "Has the sections `serverStatus` and `replSetGetStatus`.",
+	"killAllSessions":   "Aborts transactions and closes cursors on this node.",
+	"$planCacheStats":   "First stage only. Lists the indexes and the cost of each [cached plan](query-planner.md#plan-cache) on this node.",
+	"validate":          "Only counts documents. Use `idb check` to compare replicas.",
+	"$search":           "The operators and options of [full-text search](text-search.md).",
+	"$listSessions":     "First stage only. Lists sessions with a transaction on this node.",
 }
 
 // manual are MongoDB's commands for applications and tools that a mongos has, without those for
@@ -71,14 +75,14 @@ var manual = strings.Fields(`abortTransaction aggregate buildInfo bulkWrite coll
 	setParameter startSession update updateUser usersInfo validate whatsmyuri`)
 
 // manualStages are MongoDB's stages.
-var manualStages = strings.Fields(`$addFields $bucket $bucketAuto $changeStream $collStats $count $currentOp $densify $documents $facet $fill
+var manualStages = strings.Fields(`$addFields $bucket $bucketAuto $changeStream $changeStreamSplitLargeEvent $collStats $count $currentOp $densify $documents $facet $fill
 	$geoNear $graphLookup $group $indexStats $limit $listClusterCatalog $listSearchIndexes $listSessions $lookup $match $merge $out $planCacheStats $project $querySettings $rankFusion $redact $replaceRoot $replaceWith $sample
 	$search $searchMeta $set $setWindowFields $skip $sort $sortByCount $unionWith $unset $unwind $vectorSearch`)
 
 // stageExists asks the parser of pipelines.
 func stageExists(t *testing.T, name string) bool {
 	switch name {
-	case "$changeStream", "$collStats", "$currentOp", "$indexStats", "$listSearchIndexes", "$listSessions", "$listClusterCatalog", "$planCacheStats", "$querySettings": // of this package
+	case "$changeStream", splitStage, "$collStats", "$currentOp", "$indexStats", "$listSearchIndexes", "$listSessions", "$listClusterCatalog", "$planCacheStats", "$querySettings": // of this package
 		return true
 	}
 	raw, err := doc.Form2.Marshal([]any{doc.Ordered{{Name: name, Value: 1}}})

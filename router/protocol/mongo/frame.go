@@ -215,7 +215,7 @@ func readList(b []byte) (field, error) {
 	return field{name, out}, nil
 }
 
-// parseQuery reads the hello of drivers that do not know yet what the server speaks:
+// parseQuery reads the handshake of drivers that do not know yet what the server speaks:
 //
 //	flags i32 | collection, which is admin.$cmd | skip i32 | documents i32 | a document
 func parseQuery(f *frame) (*message, error) {
@@ -243,8 +243,8 @@ func parseQuery(f *frame) (*message, error) {
 	}
 	const suffix = ".$cmd"
 	ns := string(b[4:end])
-	if len(ns) <= len(suffix) || ns[len(ns)-len(suffix):] != suffix || len(m.fields) == 0 || !isHello(m.fields[0].name) {
-		return m, refuse(codeUnsupportedOp, "OP_QUERY is for hello only (update the driver)")
+	if len(ns) <= len(suffix) || ns[len(ns)-len(suffix):] != suffix || len(m.fields) == 0 || !handshakeCommands[m.fields[0].name] {
+		return m, refuse(codeUnsupportedOp, "OP_QUERY is for hello, buildInfo and authentication only (update the driver)")
 	}
 	m.db = ns[:len(ns)-len(suffix)]
 	return m, nil

@@ -23,18 +23,21 @@ const (
 // availabilityPoll is how often a waiting hello checks Options.Unavailable.
 const availabilityPoll = time.Second
 
-func isHello(name string) bool { return name == "hello" || name == "isMaster" || name == "ismaster" }
+// handshakeCommands may come as OP_QUERY, which older drivers use until they have logged in.
+var handshakeCommands = map[string]bool{
+	"hello": true, "isMaster": true, "ismaster": true, "buildInfo": true, "buildinfo": true,
+	"saslStart": true, "saslContinue": true, "authenticate": true,
+}
 
 func init() {
 	hello := shapes{
 		"hello": anything, "client": object, "compression": array, "helloOk": flag, "loadBalanced": flag, "saslSupportedMechs": anything,
-		"speculativeAuthenticate": anything, "topologyVersion": object, "maxAwaitTimeMS": count, "hostInfo": anything, "internalClient": anything,
-		"forShell": anything, "hangUpOnStepDown": anything, "backpressure": anything, "clusterTime": anything,
+		"topologyVersion": object, "maxAwaitTimeMS": count,
 	}
-	register("hello", command{fields: hello, run: runHello}, "isMaster", "ismaster")
+	register("hello", command{lenient: true, fields: hello, run: runHello}, "isMaster", "ismaster")
 	register("ping", command{fields: shapes{"ping": anything}, run: func(context.Context, *call, *reply) error { return nil }})
-	register("buildInfo", command{fields: shapes{"buildInfo": anything}, run: runBuildInfo}, "buildinfo")
-	register("whatsmyuri", command{fields: shapes{"whatsmyuri": anything}, run: func(_ context.Context, c *call, r *reply) error {
+	register("buildInfo", command{lenient: true, fields: shapes{"buildInfo": anything}, run: runBuildInfo}, "buildinfo")
+	register("whatsmyuri", command{lenient: true, fields: shapes{"whatsmyuri": anything}, run: func(_ context.Context, c *call, r *reply) error {
 		r.string("you", c.conn.nc.RemoteAddr().String())
 		return nil
 	}})

@@ -32,12 +32,12 @@ var permissions = []struct {
 	right           api.Rights
 	needs, includes string
 }{
-	{api.RightRead, "find", "changeStream collStats dbStats indexStats listIndexes listSearchIndexes planCacheRead validate"},
+	{api.RightRead, "find", "changeStream collStats dbStats indexStats listIndexes listSearchIndexes planCacheRead splitVector validate"},
 	{api.RightWrite, "insert remove update", ""},
 	{api.RightManage, "createCollection createIndex dropCollection dropIndex",
 		"bypassDocumentValidation collMod convertToCapped createSearchIndexes dropDatabase dropSearchIndex enableProfiler renameCollectionSameDB updateSearchIndex"},
 	{api.RightUsers, "createRole createUser dropRole dropUser grantRole revokeRole", "changePassword viewRole viewUser"},
-	{api.RightMonitor, "serverStatus", "getCmdLineOpts getLog getParameter hostInfo inprog listShards replSetGetConfig replSetGetStatus"},
+	{api.RightMonitor, "serverStatus", "getCmdLineOpts getLog getParameter hostInfo inprog listShards replSetGetConfig replSetGetStatus top"},
 }
 
 // commonActions are allowed to every user.

@@ -10,8 +10,8 @@ import (
 )
 
 func init() {
-	register("replSetGetStatus", command{admin: true, fields: shapes{"replSetGetStatus": anything, "initialSync": flag}, run: inReplicaSet(runReplSetGetStatus)})
-	register("replSetGetConfig", command{admin: true, fields: shapes{"replSetGetConfig": anything}, run: inReplicaSet(runReplSetGetConfig)})
+	register("replSetGetStatus", command{admin: true, lenient: true, fields: shapes{"replSetGetStatus": anything, "initialSync": flag}, run: inReplicaSet(runReplSetGetStatus)})
+	register("replSetGetConfig", command{admin: true, lenient: true, fields: shapes{"replSetGetConfig": anything}, run: inReplicaSet(runReplSetGetConfig)})
 }
 
 const (

@@ -41,6 +41,8 @@ type Options struct {
 	Unavailable func() error
 	// CPUTime returns how much the process has used. Nil: the node is never too busy to be preferred by drivers.
 	CPUTime func() time.Duration
+	// Host measures the machine and the process. Nil: all figures are 0.
+	Host func() Host
 	// Version is the product's, for buildInfo.
 	Version string
 
@@ -82,6 +84,16 @@ type Options struct {
 	Trace router.BeginTrace
 }
 
+// Host describes a node's machine and process. A figure that the system does not report is 0.
+type Host struct {
+	MemoryBytes      uint64 // of the machine
+	MemoryLimitBytes uint64 // that, or less in a container
+	ResidentBytes    uint64
+	VirtualBytes     uint64
+	DiskBytes        uint64 // of the volume with the data directory
+	DiskUsedBytes    uint64
+}
+
 // Observation is one answered command.
 type Observation struct {
 	Command  string // "unknown" for those that there are not
@@ -101,6 +113,9 @@ func (o Options) withDefaults() Options {
 	o.HeartbeatTimeout = cmp.Or(max(o.HeartbeatTimeout, 0), time.Second)
 	if o.Admit == nil {
 		o.Admit = func(net.Conn) error { return nil }
+	}
+	if o.Host == nil {
+		o.Host = func() Host { return Host{} }
 	}
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()

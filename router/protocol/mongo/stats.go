@@ -105,6 +105,18 @@ func runDBStats(ctx context.Context, c *call, r *reply) error {
 	r.double("indexSize", 0)
 	r.double("totalSize", float64(all.bytes)/float64(scale))
 	r.int64("scaleFactor", scale)
+	if c.flag("freeStorage") { // compactions return the space of deleted documents to the file system
+		for _, name := range []string{"freeStorageSize", "indexFreeStorageSize", "totalFreeStorageSize"} {
+			r.double(name, 0)
+		}
+	}
+	// The use of the disk depends on the documents that a policy hides.
+	var host Host
+	if len(list) > 0 && (!c.scope.Restricted("") || c.scope.Has(api.RightMonitor|api.RightOperate, "")) {
+		host = c.s.o.Host()
+	}
+	r.double("fsUsedSize", float64(host.DiskUsedBytes)/float64(scale))
+	r.double("fsTotalSize", float64(host.DiskBytes)/float64(scale))
 	return nil
 }
 
@@ -224,6 +236,8 @@ func (c *call) told(ctx context.Context, steps doc.Raw, collection string) (out 
 		return nil, false, err
 	}
 	switch {
+	case name == splitStage:
+		err = refuse(codeIllegalOperation, "%s can only be used in a $changeStream pipeline", name)
 	case name == "$currentOp" && collection == "":
 		docs, err = c.currentOpStage(ctx, options)
 	case name == "$collStats" && collection != "":

@@ -18,11 +18,15 @@ import (
 
 func init() {
 	register("serverStatus", command{fields: open("serverStatus"), run: runServerStatus})
-	register("hostInfo", command{admin: true, fields: shapes{"hostInfo": anything}, run: runHostInfo})
+	register("hostInfo", command{fields: shapes{"hostInfo": anything}, run: runHostInfo})
+	register("top", command{admin: true, lenient: true, fields: shapes{"top": anything}, run: runTop})
+	register("getDiagnosticData", command{
+		admin: true, lenient: true, fields: shapes{"getDiagnosticData": anything}, run: runGetDiagnosticData,
+	})
 	register("getCmdLineOpts", command{admin: true, fields: shapes{"getCmdLineOpts": anything}, run: runGetCmdLineOpts})
 	register("getParameter", command{admin: true, fields: open("getParameter"), run: runGetParameter})
 	register("getLog", command{admin: true, fields: shapes{"getLog": anything}, run: runGetLog})
-	register("listCommands", command{fields: shapes{"listCommands": anything}, run: runListCommands})
+	register("listCommands", command{lenient: true, fields: shapes{"listCommands": anything}, run: runListCommands})
 }
 
 // open are the shapes of a command that takes fields of any name.
@@ -38,12 +42,25 @@ type counters struct {
 // countedCommands have counters of their own.
 var countedCommands = [...]string{"insert", "find", "update", "delete", "getMore"}
 
-func (k *counters) count(name string, in, out int) {
-	i := slices.Index(countedCommands[:], name)
-	if i < 0 {
-		i = len(countedCommands)
+// counterOf returns a command's position in countedCommands, or the one after them.
+func counterOf(name string) int {
+	if i := slices.Index(countedCommands[:], name); i >= 0 {
+		return i
 	}
-	k.operations[i].Add(1)
+	return len(countedCommands)
+}
+
+// batchFields name the arrays of the write commands.
+var batchFields = map[string]string{"insert": "documents", "update": "updates", "delete": "deletes"}
+
+// count adds a command. As in MongoDB, each document or statement of a write is an operation.
+func (k *counters) count(name string, m *message, in, out int) {
+	operations := 1
+	if field, isWrite := batchFields[name]; isWrite {
+		batch, _ := m.field(field)
+		operations = batch.Len()
+	}
+	k.operations[counterOf(name)].Add(int64(operations))
 	k.requests.Add(1)
 	k.bytesIn.Add(int64(in))
 	k.bytesOut.Add(int64(out))
@@ -90,12 +107,19 @@ func runServerStatus(_ context.Context, c *call, r *reply) error {
 		r.int64(name, k.operations[i].Load())
 	}
 	r.end()
-	var mem runtime.MemStats
-	runtime.ReadMemStats(&mem)
+	r.document("opLatencies")
+	for i, kind := range latencyKinds {
+		r.document(kind)
+		r.int64("latency", c.s.latencies.total[i].micros.Load())
+		r.int64("ops", c.s.latencies.total[i].count.Load())
+		r.end()
+	}
+	r.end()
+	process := c.s.o.Host()
 	r.document("mem")
 	r.int32("bits", 64)
-	r.int32("resident", int(mem.Sys>>20))
-	r.int32("virtual", int(mem.Sys>>20))
+	r.int32("resident", int(process.ResidentBytes>>20))
+	r.int32("virtual", int(process.VirtualBytes>>20))
 	r.bool("supported", true)
 	r.end()
 	r.document("storageEngine")
@@ -115,13 +139,39 @@ func runServerStatus(_ context.Context, c *call, r *reply) error {
 	return nil
 }
 
-func runHostInfo(_ context.Context, _ *call, r *reply) error {
+// runGetDiagnosticData returns the sections of MongoDB's diagnostic data that idb has, as of now.
+func runGetDiagnosticData(ctx context.Context, c *call, r *reply) error {
+	r.document("data")
+	r.date("start", time.Now().UnixMilli())
+	r.document("serverStatus")
+	if err := runServerStatus(ctx, c, r); err != nil {
+		return err
+	}
+	r.end()
+	if c.s.set != nil {
+		r.document("replSetGetStatus")
+		if err := r.fields(runReplSetGetStatus(c, c.s.set.current())); err != nil {
+			return err
+		}
+		r.end()
+	}
+	r.date("end", time.Now().UnixMilli())
+	r.end()
+	return nil
+}
+
+func runHostInfo(_ context.Context, c *call, r *reply) error {
 	host, _ := os.Hostname()
+	machine := c.s.o.Host()
 	r.document("system")
 	r.date("currentTime", time.Now().UnixMilli())
 	r.string("hostname", host)
 	r.int32("cpuAddrSize", 64)
+	r.int64("memSizeMB", int64(machine.MemoryBytes>>20))
+	r.int64("memLimitMB", int64(machine.MemoryLimitBytes>>20))
 	r.int32("numCores", runtime.NumCPU())
+	r.int32("numCoresAvailableToProcess", runtime.GOMAXPROCS(0))
+	r.bool("numaEnabled", false) // idb places no memory by NUMA node
 	r.string("cpuArch", runtime.GOARCH)
 	r.end()
 	r.document("os")
@@ -130,6 +180,8 @@ func runHostInfo(_ context.Context, _ *call, r *reply) error {
 	r.string("version", "")
 	r.end()
 	r.document("extra")
+	r.int64("pageSize", int64(os.Getpagesize()))
+	r.int64("numPages", int64(machine.MemoryBytes)/int64(os.Getpagesize()))
 	r.end()
 	return nil
 }

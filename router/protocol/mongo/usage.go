@@ -26,13 +26,32 @@ type latency struct {
 	buckets [32]atomic.Int64 // by the bit length of the microseconds
 }
 
-// maxLatencyNames bounds the memory of latencies, which take a kilobyte for each name.
+// timing adds up some commands.
+type timing struct{ micros, count atomic.Int64 }
+
+func (t *timing) add(took time.Duration) {
+	t.micros.Add(took.Microseconds())
+	t.count.Add(1)
+}
+
+// topKinds are the groups of commands in top: those of countedCommands, and all others.
+var topKinds = [len(countedCommands) + 1]string{"insert", "queries", "update", "remove", "getmore", "commands"}
+
+// collectionUsage has the commands on one collection.
+type collectionUsage struct {
+	kinds         [len(latencyKinds)]latency
+	operations    [len(topKinds)]timing
+	reads, writes timing
+}
+
+// maxLatencyNames bounds the memory of latencies, which take about a kilobyte for each name.
 const maxLatencyNames = 10_000
 
 // latencies are those of this node's commands. They start over when there are too many names.
 type latencies struct {
-	of    sync.Map // [2]string{database, collection} → *[len(latencyKinds)]latency
+	of    sync.Map // [2]string{database, collection} → *collectionUsage
 	names atomic.Int64
+	total [len(latencyKinds)]timing
 }
 
 func (l *latencies) record(c *call, cmd *command, took time.Duration) {
@@ -50,23 +69,67 @@ func (l *latencies) record(c *call, cmd *command, took time.Duration) {
 	case repeatable[c.of]:
 		kind = 1
 	}
+	l.total[kind].add(took)
 	all, known := l.of.Load(key)
 	if !known {
 		if l.names.Add(1)%maxLatencyNames == 0 {
 			l.of.Clear()
 		}
-		all, _ = l.of.LoadOrStore([2]string{strings.Clone(key[0]), strings.Clone(key[1])}, new([len(latencyKinds)]latency))
+		all, _ = l.of.LoadOrStore([2]string{strings.Clone(key[0]), strings.Clone(key[1])}, new(collectionUsage))
 	}
-	one := &all.(*[len(latencyKinds)]latency)[kind]
+	usage := all.(*collectionUsage)
+	usage.operations[counterOf(c.of)].add(took)
+	if c.of == "getMore" || cmd.reads && !c.writes(cmd) {
+		usage.reads.add(took)
+	} else {
+		usage.writes.add(took)
+	}
+	one := &usage.kinds[kind]
 	one.micros.Add(took.Microseconds())
 	one.buckets[min(bits.Len64(uint64(took.Microseconds())), len(one.buckets)-1)].Add(1)
+}
+
+// runTop reports the time that this node's commands have spent on each collection. idb takes no collection locks,
+// so readLock and writeLock are the reads and the writes.
+func runTop(_ context.Context, c *call, r *reply) error {
+	report := func(name string, parts ...*timing) {
+		var micros, count int64
+		for _, t := range parts {
+			micros += t.micros.Load()
+			count += t.count.Load()
+		}
+		r.document(name)
+		r.int64("time", micros)
+		r.int64("count", count)
+		r.end()
+	}
+	view := c.s.o.Engine.Opts.Placement.View()
+	r.document("totals")
+	r.string("note", "all times in microseconds")
+	for key, value := range c.s.latencies.of.Range {
+		names, usage := key.([2]string), value.(*collectionUsage)
+		name, err := collectionName(names[0], names[1])
+		if _, exists := view.Collection(name); err != nil || !exists {
+			continue
+		}
+		r.document(names[0] + "." + names[1])
+		report("total", &usage.reads, &usage.writes)
+		report("readLock", &usage.reads)
+		report("writeLock", &usage.writes)
+		for i, kind := range topKinds {
+			report(kind, &usage.operations[i])
+		}
+		r.end()
+	}
+	r.end()
+	return nil
 }
 
 // latencyStats describes the latencies of the command's collection.
 func (c *call) latencyStats(collection string, histograms bool) (out doc.Ordered) {
 	all := new([len(latencyKinds)]latency)
 	if known, ok := c.s.latencies.of.Load([2]string{c.db, c.subject()}); ok && c.scope.Has(api.RightRead, collection) {
-		all = known.(*[len(latencyKinds)]latency)
+		all = &known.(*collectionUsage).kinds
 	}
 	for i, kind := range latencyKinds {
 		ops, histogram := int64(0), []any{}
