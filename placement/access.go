@@ -113,6 +113,9 @@ func (s *State) AccessOf(u *User) *api.AccessReply {
 }
 
 func (s *State) grants(u *User, rights api.Rights, collection string) iter.Seq[*api.Grant] {
+	if rights&api.RightInsert != 0 {
+		rights |= api.RightWrite
+	}
 	return func(yield func(*api.Grant) bool) {
 		for _, name := range u.Roles {
 			r, ok := s.Role(name)
@@ -153,6 +156,8 @@ func (c *SetAccess) apply(s *State) *Result {
 		r = s.dropUser(c.User.Name)
 	case api.AccessSetRole:
 		r = s.setRole(c)
+	case api.AccessReplaceRole:
+		r = s.replaceRole(c)
 	case api.AccessGrant, api.AccessRevoke:
 		r = s.changeGrants(c)
 	case api.AccessDropRole:
@@ -178,7 +183,7 @@ func (c *SetAccess) apply(s *State) *Result {
 }
 
 func (s *State) createUser(c *SetAccess) *Result {
-	if bad := badAccessName("user", c.User.Name); bad != nil {
+	if bad := s.badUserName(c.User.Name); bad != nil {
 		return bad
 	}
 	i, there := findUser(s.Users, c.User.Name)
@@ -244,6 +249,9 @@ func (s *State) badUser(u *User) *Result {
 			return refuse(api.CodeNotFound, "there is no role %s (idb role list has all)", name)
 		}
 	}
+	if !isValidSHA1(u.Credentials.SHA1) {
+		return refuse(api.CodeBadRequest, "the credentials of user %s are not those of SCRAM-SHA-1", u.Name)
+	}
 	if s.isKey(u.Name) {
 		return badKey(u)
 	}
@@ -270,7 +278,7 @@ func (s *State) restoreAccess(all *api.AccessState) *Result {
 	users := make([]User, len(all.Users))
 	for i, u := range all.Users {
 		users[i] = User{u, all.Credentials[i]}
-		if bad := badAccessName("user", u.Name); bad != nil && !s.isKey(u.Name) {
+		if bad := s.badUserName(u.Name); bad != nil && !s.isKey(u.Name) {
 			return bad
 		}
 		if bad := next.badUser(&users[i]); bad != nil {
@@ -315,6 +323,9 @@ func (s *State) setRole(c *SetAccess) *Result {
 	if len(c.Role.Grants) > maxGrants {
 		return refuse(api.CodeTooManyItems, "a role has at most %d grants", maxGrants)
 	}
+	if len(c.Role.Definition) > maxRoleDefinition {
+		return refuse(api.CodeTooManyItems, "the privileges of a role have at most %d bytes", maxRoleDefinition)
+	}
 	for i := range c.Role.Grants {
 		if g := &c.Role.Grants[i]; g.Rights == 0 || g.On == "" || len(g.On) > api.MaxCollectionBytes+2 {
 			return refuse(api.CodeBadRequest, "a grant of role %s has no rights, or is on nothing (name a collection, shop.* or *)", c.Role.Name)
@@ -353,7 +364,7 @@ func (s *State) changeGrants(c *SetAccess) *Result {
 		case c.Change == api.AccessGrant:
 			role.Grants[i].Rights |= g.Rights
 		case i < 0 || role.Grants[i].Rights&g.Rights == 0:
-			return refuse(api.CodeNotFound, "the role %s has no grant of %s with this --on and --prefix (idb role list shows its grants)", role.Name, g.Rights)
+			return refuse(api.CodeNotFound, "the role %s has no grant of %s with this --on and --prefix (idb role list shows its grants)", role.Name, s.namedRights(g.Rights))
 		default:
 			if role.Grants[i].Rights &^= g.Rights; role.Grants[i].Rights == 0 {
 				role.Grants = slices.Delete(role.Grants, i, i+1)
@@ -469,10 +480,12 @@ func (c *SetAccess) fields(f *codec) {
 		f.providerSignOn(&c.Provider)
 		each(f, &c.All.Directory, f.directoryEntry)
 	}
+	c.mongoAccess(f)
 }
 
 func (c *SetAccess) traits() traits {
 	level := levelIf(c.isOfKey() || c.hasSignOn() || c.editsRoles(), Level4)
+	level = max(level, levelIf(c.needsLevel5(), Level5))
 	return traits{
 		kind: kindSetAccess, version: accessVersion, level: level,
 		request: &c.RequestID, name: c.name(), grows: true, revises: (*State).accessParts,

@@ -233,7 +233,7 @@ func (m *Machine) record(s *State, c *Command, r *Result) {
 	m.audit.add(&rec, &s.Settings)
 }
 
-func (c *SetAccess) describeFirst() (action, collection, detail string) {
+func (c *SetAccess) describeFirst(s *State) (action, collection, detail string) {
 	switch c.Change {
 	case api.AccessCreateUser:
 		return "create user", "", fmt.Sprint(c.User.Name, ", roles ", c.User.Roles)
@@ -247,7 +247,7 @@ func (c *SetAccess) describeFirst() (action, collection, detail string) {
 		return "drop role", "", c.Role.Name
 	case api.AccessSetRole:
 		for _, g := range c.Role.Grants {
-			detail += fmt.Sprintf(", %s on %s", g.Rights, g.On)
+			detail += fmt.Sprintf(", %s on %s", s.namedRights(g.Rights), g.On)
 		}
 		return "change role", "", c.Role.Name + detail
 	}
@@ -366,9 +366,12 @@ func (*Record) traits() traits {
 func (*Record) apply(*State) *Result { return rejectEmpty() }
 
 func (c *SetAccess) describe(s *State) (action, collection, detail string) {
-	action, collection, detail = c.describeFirst()
+	if c.Change == api.AccessReplaceRole && s.Level >= Level5 {
+		c = &SetAccess{AccessRequest: api.AccessRequest{Change: api.AccessSetRole, Role: c.Role}}
+	}
+	action, collection, detail = c.describeFirst(s)
 	if s.Level >= Level3 {
-		action, detail = c.describeMore(action, detail)
+		action, detail = c.describeMore(s, action, detail)
 	}
 	switch {
 	case s.Level < Level4:
@@ -386,7 +389,7 @@ func (c *SetAccess) describe(s *State) (action, collection, detail string) {
 }
 
 // describeMore adds what records have from Level3 on.
-func (c *SetAccess) describeMore(action, detail string) (string, string) {
+func (c *SetAccess) describeMore(s *State, action, detail string) (string, string) {
 	switch c.Change {
 	case api.AccessSetRole, api.AccessGrant, api.AccessRevoke:
 		switch c.Change {
@@ -397,7 +400,7 @@ func (c *SetAccess) describeMore(action, detail string) (string, string) {
 		}
 		detail = c.Role.Name
 		for _, g := range c.Role.Grants {
-			if detail += fmt.Sprintf(", %s on %s", g.Rights, g.On); g.Prefix != "" {
+			if detail += fmt.Sprintf(", %s on %s", s.namedRights(g.Rights), g.On); g.Prefix != "" {
 				detail += fmt.Sprintf(" (%s…)", g.Prefix)
 			}
 		}

@@ -161,11 +161,11 @@ func (s *State) sizeOf(c Charge) int {
 		}
 	case api.RevisionUser:
 		if u, ok := s.User(c.Name); ok {
-			f.user(&u.User, &u.Credentials)
+			f.wholeUser(&u.User, &u.Credentials)
 		}
 	case api.RevisionRole:
 		if r, ok := s.Role(c.Name); ok {
-			f.role(r)
+			f.wholeRole(r)
 		}
 	}
 	return len(f.out)

@@ -35,6 +35,14 @@ func fill(v reflect.Value, rng *rand.Rand) {
 		for i := range 7 { // nor the time at which an index became global
 			fill(v.Field(i), rng)
 		}
+	case v.Type() == reflect.TypeFor[api.Credentials]():
+		for i := range 4 { // nor SCRAM-SHA-1
+			fill(v.Field(i), rng)
+		}
+	case v.Type() == reflect.TypeFor[api.Role]():
+		for i := range 2 { // nor the definition of a role
+			fill(v.Field(i), rng)
+		}
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
 			if v.Field(i).CanSet() {

@@ -150,10 +150,10 @@ func (s *State) accessParts(string) map[string]string {
 		parts[key] = string(f.out)
 	}
 	for _, u := range s.Users {
-		add(api.RevisionUser, u.Name, func(f *codec) { f.user(&u.User, &u.Credentials) })
+		add(api.RevisionUser, u.Name, func(f *codec) { f.wholeUser(&u.User, &u.Credentials) })
 	}
 	for _, r := range s.Roles {
-		add(api.RevisionRole, r.Name, func(f *codec) { f.role(&r) })
+		add(api.RevisionRole, r.Name, func(f *codec) { f.wholeRole(&r) })
 	}
 	for _, p := range s.Providers {
 		add(api.RevisionProvider, p.Name, func(f *codec) {
@@ -195,10 +195,10 @@ func (f *codec) readRevision(r *api.Revision) {
 		f.settingsRevision(r)
 	case api.RevisionUser:
 		r.Access = api.AccessState{Users: make([]api.User, 1), Credentials: make([]api.Credentials, 1)}
-		f.user(&r.Access.Users[0], &r.Access.Credentials[0])
+		f.wholeUser(&r.Access.Users[0], &r.Access.Credentials[0])
 	case api.RevisionRole:
 		r.Access.Roles = make([]api.Role, 1)
-		f.role(&r.Access.Roles[0])
+		f.wholeRole(&r.Access.Roles[0])
 	case api.RevisionProvider:
 		r.Access.Providers = make([]api.Provider, 1)
 		f.provider(&r.Access.Providers[0])

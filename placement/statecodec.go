@@ -123,6 +123,7 @@ func (f *codec) sections(s *State, all []*Collection) {
 	f.ownIndexes(all)
 	f.globalIndexes(all)
 	f.spreadValues(all)
+	f.mongoAccess(s)
 	f.history(&s.History)
 	f.journal(&s.Journal)
 	f.moves(s)

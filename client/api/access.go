@@ -25,13 +25,16 @@ const (
 	RightReplicate Rights = 1 << 8 // pull all changes over a link, regardless of access policies
 	RightExecute   Rights = 1 << 9 // call the functions and procedures of plugins; the grant is on names of plugins
 
+	RightInsert Rights = 1 << 10 // insert documents, without changing or deleting any; RightWrite includes it
+
 	allRights = RightRead | RightWrite | RightManage | RightOperate | RightUsers | RightMonitor | RightAudit | RightProvision | RightReplicate | RightExecute
 )
 
 var rightNames = []struct {
 	right Rights
 	name  string
-}{{RightRead, "read"}, {RightWrite, "write"}, {RightManage, "manage"}, {RightOperate, "operate"}, {RightUsers, "users"}, {RightMonitor, "monitor"}, {RightAudit, "audit"}, {RightProvision, "provision"}, {RightReplicate, "replicate"}, {RightExecute, "execute"}}
+}{{RightRead, "read"}, {RightWrite, "write"}, {RightManage, "manage"}, {RightOperate, "operate"}, {RightUsers, "users"}, {RightMonitor, "monitor"}, {RightAudit, "audit"}, {RightProvision, "provision"}, {RightReplicate, "replicate"}, {RightExecute, "execute"},
+	{RightInsert, "insert"}}
 
 // AllRights are the rights one by one.
 func AllRights() (all []Rights) {
@@ -62,7 +65,7 @@ func ParseRights(s string) (r Rights, err error) {
 			return n.name == strings.TrimSpace(name)
 		})
 		if i < 0 {
-			return 0, fmt.Errorf("unknown permission %q (use read, write, manage, operate, users, monitor, audit, provision, replicate or execute)", strings.TrimSpace(name))
+			return 0, fmt.Errorf("unknown permission %q (use read, insert, write, manage, operate, users, monitor, audit, provision, replicate or execute)", strings.TrimSpace(name))
 		}
 		r |= rightNames[i].right
 	}
@@ -88,11 +91,14 @@ func (g *Grant) Covers(collection string) bool {
 type Role struct {
 	Name   string
 	Grants []Grant
+	// Definition has the privileges and the inherited roles as a MongoDB client gave them. It grants nothing, and a
+	// change of single grants removes it.
+	Definition []byte `wire:"optional" json:",omitempty"`
 }
 
 // BuiltInRoles are there from the start and cannot be changed.
 func BuiltInRoles() []Role {
-	all := func(name string, r Rights) Role { return Role{name, []Grant{{Rights: r, On: "*"}}} }
+	all := func(name string, r Rights) Role { return Role{Name: name, Grants: []Grant{{Rights: r, On: "*"}}} }
 	return []Role{
 		all("admin", allRights),
 		all("auditor", RightAudit),
@@ -116,6 +122,15 @@ type Credentials struct {
 	Iterations uint32
 	StoredKey  []byte
 	ServerKey  []byte
+	// SHA1 lets older MongoDB drivers log in. Nil: the user has no such credentials.
+	SHA1 *SHA1Credentials `wire:"optional" json:",omitempty"`
+}
+
+// SHA1Credentials are those of MongoDB's SCRAM-SHA-1, with the salt and the iterations of their Credentials.
+type SHA1Credentials struct {
+	StoredKey []byte
+	ServerKey []byte
+	Only      bool // the password of SCRAM-SHA-256 is random, and nobody knows it
 }
 
 // None says that there are none.
@@ -147,6 +162,7 @@ const (
 
 	AccessGrantRoles  AccessChange = 17 // adds User's roles to those that the user has
 	AccessRevokeRoles AccessChange = 18 // takes them away
+	AccessReplaceRole AccessChange = 19 // AccessSetRole, if the role still equals the one in All.Roles
 )
 
 // AccessState is all that lets somebody in. Credentials are in the order of Users.

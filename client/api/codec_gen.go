@@ -2260,11 +2260,24 @@ func (m *CreateIndexRequest) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *Credentials) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 4)
+	n := 4
+	switch {
+	case m.SHA1 != nil:
+		n = 5
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendBytes(dst, m.Salt)
 	dst = msgp.AppendUint64(dst, uint64(m.Iterations))
 	dst = msgp.AppendBytes(dst, m.StoredKey)
 	dst = msgp.AppendBytes(dst, m.ServerKey)
+	if n == 4 {
+		return dst
+	}
+	if m.SHA1 == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.SHA1.AppendTo(dst)
+	}
 	return dst
 }
 
@@ -2280,6 +2293,12 @@ func (m *Credentials) decode(r *reader) {
 	m.Iterations = r.uint32()
 	m.StoredKey = bytes.Clone(r.bytes())
 	m.ServerKey = bytes.Clone(r.bytes())
+	if r.skipNil() {
+		m.SHA1 = nil
+	} else {
+		m.SHA1 = new(SHA1Credentials)
+		m.SHA1.decode(r)
+	}
 	r.close(outer)
 }
 
@@ -8156,12 +8175,21 @@ func (m *Revocation) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *Role) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 2)
+	n := 2
+	switch {
+	case len(m.Definition) != 0:
+		n = 3
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Name)
 	dst = appendArray(dst, len(m.Grants))
 	for i := range m.Grants {
 		dst = m.Grants[i].AppendTo(dst)
 	}
+	if n == 2 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Definition)
 	return dst
 }
 
@@ -8180,6 +8208,7 @@ func (m *Role) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	m.Definition = bytes.Clone(r.bytes())
 	r.close(outer)
 }
 
@@ -8286,6 +8315,29 @@ func (m *RunningRequest) decode(r *reader) {
 	outer := r.open()
 	m.Here = r.bool()
 	m.Cancel = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *SHA1Credentials) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendBytes(dst, m.StoredKey)
+	dst = msgp.AppendBytes(dst, m.ServerKey)
+	dst = msgp.AppendBool(dst, m.Only)
+	return dst
+}
+
+func (m *SHA1Credentials) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SHA1Credentials) decode(r *reader) {
+	outer := r.open()
+	m.StoredKey = bytes.Clone(r.bytes())
+	m.ServerKey = bytes.Clone(r.bytes())
+	m.Only = r.bool()
 	r.close(outer)
 }
 

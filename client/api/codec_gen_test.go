@@ -210,6 +210,7 @@ func everyMessage() []Message {
 		new(RunningQuery),
 		new(RunningReply),
 		new(RunningRequest),
+		new(SHA1Credentials),
 		new(ScanPage),
 		new(ScanRequest),
 		new(SessionAggregateRequest),

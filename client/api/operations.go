@@ -49,9 +49,9 @@ var needs = [256]Need{
 	KindSessionRollback:  {0, OfUsers},
 	KindLive:             {0, OfUsers}, // each query is checked as a Find, for every delivery
 	KindLiveInterrupt:    {0, OfUsers},
-	KindReadEvents:       {0, OfUsers}, // it reads as Scan, Find and Watch do
-	KindViews:            {0, OfUsers}, // each view needs read or manage
-	KindWrite:            {RightWrite, OnCollection},
+	KindReadEvents:       {0, OfUsers},               // it reads as Scan, Find and Watch do
+	KindViews:            {0, OfUsers},               // each view needs read or manage
+	KindWrite:            {RightWrite, OnCollection}, // or insert, if all items are inserts
 	KindGet:              {RightRead, OnCollection},
 	KindScan:             {RightRead, OnCollection},
 	KindCount:            {RightRead, OnCollection},
@@ -61,7 +61,7 @@ var needs = [256]Need{
 	KindWatch:            {RightRead, OnCollection},
 	KindIndexes:          {RightRead | RightManage, OnCollection},
 	KindIndexAdvice:      {RightRead | RightManage, OnCollection},
-	KindUniqueValues:     {RightWrite, OnCollection},
+	KindUniqueValues:     {RightWrite, OnCollection}, // or insert
 	KindEvaluate:         {RightRead, OnCollection},
 	KindLock:             {RightWrite, OnCollection},             // and read, for the answer has the document
 	KindCommit:           {RightRead | RightWrite, OnCollection}, // for what it has read, and what it writes

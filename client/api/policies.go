@@ -23,6 +23,8 @@ const (
 	PolicyCollation = "collation"
 	// PolicyTimeSeries is MongoDB's option timeseries. Every document needs a date in its timeField.
 	PolicyTimeSeries = "timeseries"
+	// PolicyMongoOptions has the options of a MongoDB collection that are only listed, such as clusteredIndex.
+	PolicyMongoOptions = "mongodb"
 )
 
 // CollatedIDIndex is the unique index of the string IDs of a collection with a default collation.

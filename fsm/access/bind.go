@@ -175,7 +175,7 @@ func (p *Policy) combine(g grants, b *binder) (all *combination, roles []string,
 	// documents returns what a role adds for a permission. A filter that its rule only implies must not widen
 	// what another role permits, unless the role is a mere label for the grants of roles without a rule.
 	documents := func(role []string, right api.Rights, filter doc.Raw, stated bool) doc.Raw {
-		if !stated && !g.have(role, right) && (g.have(role, api.RightRead|api.RightWrite) || g.have(roles, right)) {
+		if !stated && !g.have(role, right) && (g.have(role, api.RightRead|api.RightInsert) || g.have(roles, right)) {
 			return noDocuments
 		}
 		if own := g.prefixes(role, right); !slices.Equal(own, g.prefixes(s.Roles, right)) {
@@ -184,6 +184,10 @@ func (p *Policy) combine(g grants, b *binder) (all *combination, roles []string,
 		return filter
 	}
 	unlimited := func(filter doc.Raw, right api.Rights) bool { return filter == nil || !g.have(s.Roles, right) }
+	writing := api.RightWrite
+	if !g.have(s.Roles, writing) { // the gateway lets only inserts through, if anything
+		writing = api.RightInsert
+	}
 	all = &combination{}
 	var reads, writes []doc.Raw
 	var each []rule
@@ -192,9 +196,16 @@ func (p *Policy) combine(g grants, b *binder) (all *combination, roles []string,
 		b.reading = true
 		read := documents(roles[i:i+1], api.RightRead, b.branch(r.read), r.statesRead)
 		b.reading = false
-		write := documents(roles[i:i+1], api.RightWrite, b.branch(r.write), r.statesWrite)
+		right := writing
+		if g.have(roles[i:i+1], api.RightInsert) && !g.have(roles[i:i+1], api.RightWrite) {
+			right = api.RightInsert
+		}
+		write := documents(roles[i:i+1], right, b.branch(r.write), r.statesWrite)
 		own := rule{write: write, insert: b.branch(r.insert), update: b.branch(r.update), delete: b.branch(r.delete)}
-		writesAll := unlimited(write, api.RightWrite) && (!own.hasOperations() || !g.have(s.Roles, api.RightWrite))
+		if right != writing { // its documents must not widen the write permission of another role
+			own.insertsOnly, own.update, own.delete = true, noDocuments, noDocuments
+		}
+		writesAll := unlimited(write, writing) && (!own.hasOperations() || !g.have(s.Roles, writing))
 		if unlimited(read, api.RightRead) && writesAll && len(r.hidden)+len(r.masks)+len(r.readOnly) == 0 {
 			return &combination{}, nil, false
 		}

@@ -19,6 +19,7 @@ const (
 type operations struct {
 	insert, delete *query.Filter // nil: all documents
 	updates        []updateRule  // one of them must allow an update; nil: all are allowed
+	updated        *query.Filter // the write filter without the roles that may only insert; nil: all documents
 }
 
 type updateRule struct {
@@ -33,11 +34,17 @@ func combineOperations(roles []rule) (o operations) {
 	if !slices.ContainsFunc(roles, func(r rule) bool { return r.hasOperations() }) {
 		return o
 	}
-	var inserts, deletes []doc.Raw
+	var inserts, deletes, updated []doc.Raw
 	for _, r := range roles {
 		inserts = append(inserts, narrowed(r.write, r.insert))
 		deletes = append(deletes, narrowed(r.write, r.delete))
 		o.updates = append(o.updates, updateRule{compileFilter(r.write), compileFilter(r.update)})
+		if !r.insertsOnly {
+			updated = append(updated, r.write)
+		}
+	}
+	if len(updated) < len(roles) {
+		o.updated = compileFilter(anyOf(updated))
 	}
 	o.insert, o.delete = compileFilter(anyOf(inserts)), compileFilter(anyOf(deletes))
 	return o
@@ -53,6 +60,9 @@ func narrowed(write, operation doc.Raw) doc.Raw {
 
 // allowsUpdate evaluates the update rules.
 func (o *operations) allowsUpdate(old, next *api.Document) bool {
+	if !matches(o.updated, next) {
+		return false
+	}
 	var both *api.Document
 	for _, u := range o.updates {
 		if !matches(u.write, old) {

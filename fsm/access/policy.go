@@ -36,6 +36,8 @@ type Policy struct {
 
 // rule is what one role may do. Its filters may have variables.
 type rule struct {
+	insertsOnly bool // in a bound rule: the role has the insert permission, and another one has write
+
 	read, write doc.Raw // nil: all documents
 	// insert, update and delete narrow write. update is about the document {old: …, new: …}.
 	insert, update, delete doc.Raw

@@ -21,6 +21,7 @@ func valueOf(t testing.TB, text string) doc.Raw {
 var viewOfRoles = placement.NewView(&placement.State{Roles: []api.Role{
 	{Name: "boss", Grants: []api.Grant{{Rights: api.RightManage | api.RightRead | api.RightWrite, On: "c"}}},
 	{Name: "hr", Grants: []api.Grant{{Rights: api.RightRead | api.RightWrite, On: "c"}}},
+	{Name: "inserter", Grants: []api.Grant{{Rights: api.RightInsert, On: "c"}}},
 	{Name: "intake", Grants: []api.Grant{{Rights: api.RightWrite, On: "c"}}},
 	{Name: "member", Grants: []api.Grant{{Rights: api.RightRead | api.RightWrite, On: "c"}}},
 	{Name: "r", Grants: []api.Grant{{Rights: api.RightRead | api.RightWrite, On: "c"}}},

@@ -105,6 +105,35 @@ func TestRulesOfOperations(t *testing.T) {
 	}
 }
 
+// TestInsertPermission: a policy limits the inserts of such a role, whose rule widens no other permission.
+func TestInsertPermission(t *testing.T) {
+	policy := valueOf(t, `{"roles": {"inserter": {"write": {"team": "new"}}, "member": {"read": {}, "write": {"team": "red"}}}}`)
+	const fresh, red = `{"team":"new"}`, `{"team":"red"}`
+	for _, tc := range []struct {
+		roles, stored, next string
+		allowed             bool
+	}{
+		{"inserter", ``, fresh, true},
+		{"inserter", ``, red, false},
+		{"inserter member", ``, fresh, true},
+		{"inserter member", ``, red, true},
+		{"inserter member", red, `{"team":"red","n":1}`, true},
+		{"inserter member", red, ``, true},
+		{"inserter member", red, fresh, false},
+		{"inserter member", fresh, `{"team":"new","n":1}`, false},
+		{"inserter member", fresh, ``, false},
+	} {
+		_, e := guarded(bindPolicy(policy, `{}`, strings.Fields(tc.roles)...), bodyOf(t, tc.stored), bodyOf(t, tc.next))
+		if (e == nil) != tc.allowed {
+			t.Errorf("%+v: %v", tc, e)
+		}
+	}
+	policy = valueOf(t, `{"roles": {"inserter": {}, "member": {"read": {"team": "red"}}}}`)
+	if bindPolicy(policy, `{}`, "inserter", "member").CanRead(&api.Document{ID: "d", Body: valueOf(t, fresh)}) {
+		t.Error("the rule of a role that only inserts reveals documents")
+	}
+}
+
 func TestExemptRoles(t *testing.T) {
 	for exempt, bound := range map[string]bool{``: false, `"exempt": ["boss"],`: false, `"exempt": [],`: true} {
 		policy := valueOf(t, `{"version": 2, `+exempt+` "roles": {"*": {"read": false}}}`)

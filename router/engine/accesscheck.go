@@ -30,11 +30,11 @@ func (s *Session) checkAccess(ctx context.Context, req *api.AccessRequest) (*api
 	if e = cmp.Or(e, splitDocuments(&q)); e != nil {
 		return nil, e
 	}
-	kind, sample, e := sampleRequest(&q)
+	scope := s.e.Auth.ScopeOf(who)
+	kind, sample, e := sampleRequest(&q, scope.MayInsert(q.Collection))
 	if e != nil {
 		return nil, e
 	}
-	scope := s.e.Auth.ScopeOf(who)
 	rules, description, e := s.completeRules(ctx, v, scope.RulesOfName(q.Collection), who == s.caller)
 	if e != nil {
 		return nil, e
@@ -138,7 +138,7 @@ func splitDocuments(q *api.AccessQuery) *api.Error {
 }
 
 // sampleRequest returns a request that needs the same permissions as a query's operation.
-func sampleRequest(q *api.AccessQuery) (api.Kind, api.Message, *api.Error) {
+func sampleRequest(q *api.AccessQuery, mayInsertAll bool) (api.Kind, api.Message, *api.Error) {
 	if q.Collection == "" && (q.ID != "" || q.Document != nil) {
 		return 0, nil, api.Refuse(api.CodeBadRequest, "a document needs a collection")
 	}
@@ -150,7 +150,9 @@ func sampleRequest(q *api.AccessQuery) (api.Kind, api.Message, *api.Error) {
 		return api.KindGet, &api.GetRequest{Collection: q.Collection, IDs: []string{q.ID}}, nil
 	case api.AccessInsert, api.AccessUpdate, api.AccessReplace, api.AccessDelete:
 		write := &api.WriteRequest{Collection: q.Collection}
-		if q.ID != "" {
+		if q.Operation == api.AccessInsert && (q.ID != "" || mayInsertAll) {
+			write.Items = []api.WriteItem{{Op: api.OpInsert, ID: q.ID}}
+		} else if q.ID != "" {
 			write.Items = []api.WriteItem{{Op: api.OpDelete, ID: q.ID}}
 		}
 		return api.KindWrite, write, nil

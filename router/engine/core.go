@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/definition"
 )
@@ -27,8 +29,20 @@ func corePolicies() []PolicyKind {
 		{Name: api.PolicyCollation, Check: checkCollationPolicy, Copies: last},
 		{Name: api.PolicyTimeSeries, Check: checkTimeSeriesPolicy, Copies: last},
 		{Name: api.PolicyStreams, Check: checkStreamsPolicy, Copies: last},
+		{Name: api.PolicyMongoOptions, Check: checkMongoOptions, Inert: true, Copies: last},
 		{Name: api.PolicyKeyVault, Check: checkVaultPolicy, Copies: vault},
 	}
+}
+
+// checkMongoOptions keeps the policy from older nodes, which could not copy it.
+func checkMongoOptions(_ context.Context, _ *Session, v *placement.View, name string, body doc.Raw) *api.Error {
+	switch {
+	case v.Level < placement.Level5:
+		return needsLevel5(name + ": storing MongoDB's options")
+	case len(body) > 0 && body.Kind() != doc.KindMap:
+		return api.Refuse(api.CodeBadPolicy, "%s: MongoDB's options must be an object", name)
+	}
+	return nil
 }
 
 func (r *Engine) coreParts() Parts {

@@ -53,6 +53,7 @@ var nodeSettingsTable = []setting{
 	{"http-origins", "ORIGIN,...", "", "web origins that may call the HTTP API (CORS), or *", setHTTPOrigins},
 	{"mongo-addr", "HOST:PORT", "", "listen address for MongoDB clients; disabled if empty", text(func(s *nodeSettings) *string { return &s.MongoAddr })},
 	{"mongo-replica-set", "NAME", "", "appear to MongoDB clients as this replica set, not as mongos", text(func(s *nodeSettings) *string { return &s.MongoReplicaSet })},
+	{"mongo-scram-sha1", "SWITCH", "off", "on or off: allow SCRAM-SHA-1 for older MongoDB drivers", setMongoSCRAMSHA1},
 	{"advertise-client-addr", "HOST:PORT", "client-addr", "address advertised to clients", text(func(s *nodeSettings) *string { return &s.AdvertiseClientAddr })},
 	{"advertise-peer-addr", "HOST:PORT", "peer-addr", "address advertised to other nodes", text(func(s *nodeSettings) *string { return &s.AdvertisePeerAddr })},
 	{"advertise-http-addr", "HOST:PORT", "http-addr", "HTTP address shown in the cluster status", text(func(s *nodeSettings) *string { return &s.AdvertiseHTTPAddr })},
@@ -354,6 +355,14 @@ func text(field func(*nodeSettings) *string) func(*nodeSettings, string) error {
 		*field(s) = v
 		return nil
 	}
+}
+
+func setMongoSCRAMSHA1(s *nodeSettings, v string) error {
+	if v != "on" && v != "off" {
+		return errors.New("want on or off")
+	}
+	s.MongoSCRAMSHA1 = v == "on"
+	return nil
 }
 
 func setHTTPOrigins(s *nodeSettings, v string) (err error) {

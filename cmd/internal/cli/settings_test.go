@@ -92,7 +92,7 @@ func TestSettingsPeers(t *testing.T) {
 // sees that it arrives: a key that is listed and not wired cannot pass.
 func TestSettingsEveryKey(t *testing.T) {
 	t.Parallel()
-	values := map[string]string{"SIZE": "5MiB", "N": "7", "DURATION": "5s", "LEVEL": "error", "FORMAT": "json", "MODE": "accept", "POLICY": "certified", "VERSION": "1.2", "HOST:PORT": "127.0.0.9:1", "HOST:PORT,...": "127.0.0.9:1", "NAME": "name-x", "DIR": "/dir-x", "COMMAND": "kms", "FILE": writeFile(t, "file-x", "key"), "NAME=HOST:PORT,...": "n2=127.0.0.9:1", "URL": "http://127.0.0.9:1", "RATIO": "0.5", "ORIGIN,...": "https://app.example"}
+	values := map[string]string{"SIZE": "5MiB", "N": "7", "DURATION": "5s", "LEVEL": "error", "FORMAT": "json", "MODE": "accept", "SWITCH": "on", "POLICY": "certified", "VERSION": "1.2", "HOST:PORT": "127.0.0.9:1", "HOST:PORT,...": "127.0.0.9:1", "NAME": "name-x", "DIR": "/dir-x", "COMMAND": "kms", "FILE": writeFile(t, "file-x", "key"), "NAME=HOST:PORT,...": "n2=127.0.0.9:1", "URL": "http://127.0.0.9:1", "RATIO": "0.5", "ORIGIN,...": "https://app.example"}
 	base, err := loadNodeSettings(settingsSource{flags: map[string]string{"id": "n1", "data": "d"}})
 	if err != nil {
 		t.Fatal(err)

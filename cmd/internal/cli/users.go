@@ -92,6 +92,7 @@ Examples:
 
 Permissions on collections:
   read       read documents, their history and their changes
+  insert     insert documents, but not update or delete them
   write      insert, update and delete documents
   manage     create, change and drop collections and indexes
   replicate  pull all documents over a link, regardless of access policies

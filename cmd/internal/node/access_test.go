@@ -336,11 +336,17 @@ var mongoDecisions = map[string]struct{ command, right string }{
 	"dbStats":           {`{"dbStats":1}`, "read"},
 	"renameCollection":  {`{"renameCollection":"idb.secret","to":"idb.other","$db":"admin"}`, "manage"}, // and more: TestRenamePermissions
 
+	"splitVector":              {`{"splitVector":"idb.secret","keyPattern":{"_id":1},"force":true}`, readAll},
+	"getDiagnosticData":        {`{"getDiagnosticData":1,"$db":"admin"}`, "operate|monitor"},
+	"checkMetadataConsistency": {`{"checkMetadataConsistency":1}`, "operate|monitor"},
+	"revokeRolesFromRole":      {`{"revokeRolesFromRole":"none","roles":[]}`, "users"},
+
 	"convertToCapped":         {`{"convertToCapped":"secret","size":4096}`, "manage"},
 	"cloneCollectionAsCapped": {`{"cloneCollectionAsCapped":"secret","toCollection":"other","size":4096}`, "manage"},
 
 	"usersInfo":        {`{"usersInfo":1}`, anyUser}, // who may not see others hears of the own user
 	"serverStatus":     {`{"serverStatus":1}`, "operate|monitor"},
+	"top":              {`{"top":1,"$db":"admin"}`, "operate|monitor"},
 	"replSetGetStatus": {`{"replSetGetStatus":1,"$db":"admin"}`, "operate|monitor"},
 	"replSetGetConfig": {`{"replSetGetConfig":1,"$db":"admin"}`, "operate|monitor"},
 	"listShards":       {`{"listShards":1,"$db":"admin"}`, "operate|monitor"},
@@ -415,8 +421,13 @@ func mongoLogIn(t *testing.T, do func(string) string, user, password string) str
 	if err != nil {
 		t.Fatal(err)
 	}
+	return mongoLogInWith(t, do, api.LoginSCRAM, c)
+}
+
+func mongoLogInWith(t *testing.T, do func(string) string, mechanism string, c *scram.Client) string {
+	t.Helper()
 	talk, answer := c.NewConversation(), ""
-	for command := `"saslStart":1,"mechanism":"SCRAM-SHA-256"`; ; command = `"saslContinue":1` {
+	for command := `"saslStart":1,"mechanism":"` + mechanism + `"`; ; command = `"saslContinue":1` {
 		message, err := talk.Step(answer)
 		if err != nil {
 			t.Fatal(err)

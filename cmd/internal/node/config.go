@@ -42,6 +42,8 @@ type Config struct {
 	MongoAddr string
 	// MongoReplicaSet names the replica set that the node presents itself as a member of. Empty: it is a mongos.
 	MongoReplicaSet string
+	// MongoSCRAMSHA1 lets MongoDB's clients set and use passwords of SCRAM-SHA-1.
+	MongoSCRAMSHA1 bool
 	// AdvertiseMongoAddr is the address that drivers learn of this member. Zero: where the node listens.
 	AdvertiseMongoAddr string
 	// AdvertiseClientAddr, AdvertisePeerAddr and AdvertiseHTTPAddr are what

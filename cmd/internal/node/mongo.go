@@ -59,6 +59,7 @@ func (n *Node) serveMongo() {
 		CPUTime:     func() time.Duration { return time.Duration(n.load().CPUMicros) * time.Microsecond },
 		Host:        n.measureHost,
 		Logins:      n.logins,
+		SCRAMSHA1:   n.cfg.MongoSCRAMSHA1,
 		Logger:      log,
 		Version:     Version,
 		MaxConns:    n.files.mongo,

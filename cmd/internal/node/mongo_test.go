@@ -140,7 +140,7 @@ func TestMongoCommands(t *testing.T) {
 		{`{"drop":"w"}`, `{"ns":"shop.w","ok":1.0}`},
 		{`{"drop":"v"}`, `{"ns":"shop.v","ok":1.0}`},
 		{`{"listCollections":1,"nameOnly":true}`, `{"cursor":{"firstBatch":[{"name":"c","type":"collection"},{"name":"d","type":"collection"}],"id":0,"ns":"shop.$cmd.listCollections"},"ok":1.0}`},
-		{`{"listDatabases":1,"nameOnly":true,"$db":"admin"}`, `{"databases":[{"name":"shop"}],"ok":1.0}`},
+		{`{"listDatabases":1,"nameOnly":true,"$db":"admin"}`, `{"databases":[{"name":"admin"},{"name":"shop"}],"ok":1.0}`},
 		{`{"drop":"d"}`, `{"nIndexesWas":1,"ns":"shop.d","ok":1.0}`},
 		{`{"dropDatabase":1}`, `{"dropped":"shop","ok":1.0}`},
 		{`{"listCollections":1}`, `{"cursor":{"firstBatch":[],"id":0,"ns":"shop.$cmd.listCollections"},"ok":1.0}`},

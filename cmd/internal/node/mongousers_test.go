@@ -10,19 +10,19 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// TestDatabaseUsers: users that MongoDB's commands create do what applications do in their database, and nothing
-// in another.
-func TestDatabaseUsers(t *testing.T) {
-	t.Parallel()
-	d := startDev(t, t.TempDir(), 1)
-	defer stopDev(t, d)
-	const ok, denied = `"ok":1.0`, `"code":13,`
-	// as returns a connection of a user of a database, which checks responses. "!" begins a text that they lack.
-	as := func(user, password, db string) func(command string, wants ...string) string {
+const mongoOK, mongoDenied = `"ok":1.0`, `"code":13,`
+
+// mongoSession runs a command, in the database shop unless it names another, and checks the response. "!" begins a
+// text that the response lacks.
+type mongoSession = func(command string, wants ...string) string
+
+// mongoUsers returns a function that connects as a user of a database.
+func mongoUsers(t *testing.T, d *Dev) func(user, password, db string) mongoSession {
+	return func(user, password, db string) mongoSession {
 		do := mongoClient(t, d.MongoAddrs()[0])
 		inDatabase := func(command string) string { return do(strings.Replace(command, `"$db":"admin"`, `"$db":"`+db+`"`, 1)) }
 		if user != "" {
-			if got := mongoLogIn(t, inDatabase, user, password); !strings.Contains(got, ok) {
+			if got := mongoLogIn(t, inDatabase, user, password); !strings.Contains(got, mongoOK) {
 				t.Fatalf("%s@%s logs in: %s", user, db, got)
 			}
 		}
@@ -33,13 +33,24 @@ func TestDatabaseUsers(t *testing.T) {
 			}
 			got := do(command)
 			for _, want := range wants {
-				if text, not := strings.CutPrefix(want, "!"); strings.Contains(got, text) == not || want == ok && strings.Contains(got, "writeErrors") {
+				text, not := strings.CutPrefix(want, "!")
+				if strings.Contains(got, text) == not || want == mongoOK && strings.Contains(got, "writeErrors") {
 					t.Errorf("%s: %s\n got  %s\n want %s", user, command, got, want)
 				}
 			}
 			return got
 		}
 	}
+}
+
+// TestDatabaseUsers: users that MongoDB's commands create do what applications do in their database, and nothing
+// in another.
+func TestDatabaseUsers(t *testing.T) {
+	t.Parallel()
+	d := startDev(t, t.TempDir(), 1)
+	defer stopDev(t, d)
+	const ok, denied = mongoOK, mongoDenied
+	as := mongoUsers(t, d)
 	anybody := as("", "", "")
 	anybody(`{"createUser":"app","pwd":"p","roles":["readWrite"]}`, "has to administer")
 	anybody(`{"createUser":"root","pwd":"p","roles":["root"],"$db":"admin"}`, ok)
@@ -62,7 +73,7 @@ func TestDatabaseUsers(t *testing.T) {
 		{`{"dropUser":"x"}`, "UserNotFound"},
 		{`{"createRole":"far","privileges":[],"roles":[]}`, `"code":51002`},
 		{`{"createRole":"x","privileges":[],"roles":["far"]}`, "only from built-in"},
-		{`{"createRole":"x","privileges":[{"resource":{"db":"shop","collection":""},"actions":["insert"]}],"roles":[]}`, "insert remove update"},
+		{`{"createRole":"x","privileges":[{"resource":{"db":"shop","collection":""},"actions":["update"]}],"roles":[]}`, "insert remove update"},
 		{`{"createRole":"x","privileges":[{"resource":{"cluster":true},"actions":["shutdown"]}],"roles":[]}`, "no equivalent"},
 		{`{"createRole":"x","privileges":[{"resource":{"cluster":true},"actions":["find"]}],"roles":[]}`, "BadValue"},
 		{`{"createRole":"x","privileges":[{"resource":{"db":"","collection":"c"},"actions":["find"]}],"roles":[]}`, "BadValue"},
@@ -70,7 +81,7 @@ func TestDatabaseUsers(t *testing.T) {
 		{`{"dropRole":"read"}`, "built-in"},
 		{`{"usersInfo":1,"$db":"admin"}`, `"users":[{"_id":"admin.root","user":"root","db":"admin","roles":[{"role":"root","db":"admin"}],"mechanisms":["SCRAM-SHA-256"]}]`},
 		{`{"usersInfo":{"forAllDBs":true},"filter":{"db":"bank"}}`, `"users":[{"_id":"bank.app","user":"app","db":"bank","roles":[{"role":"read","db":"bank"}]`},
-		{`{"rolesInfo":1,"showPrivileges":true}`, `"roles":[{"_id":"shop.far","role":"far","db":"shop","isBuiltin":false,"roles":[],"inheritedRoles":[],"privileges":[{"resource":{"db":"bank","collection":"secret"},"actions":["changeStream",`},
+		{`{"rolesInfo":1,"showPrivileges":true}`, `"roles":[{"_id":"shop.far","role":"far","db":"shop","isBuiltin":false,"roles":[],"inheritedRoles":[],"privileges":[{"resource":{"db":"bank","collection":"secret"},"actions":["find"]}]`},
 		{`{"rolesInfo":1,"showBuiltinRoles":true}`, `"role":"dbAdmin","db":"shop","isBuiltin":true`},
 	} {
 		root(step[0], step[1])

@@ -114,6 +114,9 @@ var documentWrites = []string{api.AccessInsert, api.AccessUpdate, api.AccessRepl
 
 // neededFor reads an operation: a right, or the name of a kind of requests.
 func neededFor(operation string) (api.Need, error) {
+	if operation == api.AccessInsert {
+		return api.Need{Rights: api.RightWrite | api.RightInsert, Scope: api.OnCollection}, nil
+	}
 	if rights, err := api.ParseRights(operation); err == nil {
 		return api.Need{Rights: rights, Scope: api.OnCollection}, nil
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/router/catalog"
+	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 // describe returns a collection's definition at a time, or now if at is zero.
@@ -107,6 +108,8 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, d *api.Descr
 			for it := validator.MongoOptions(p.Body).Iter(); it.Next(); {
 				options = catalog.WithOption(options, string(it.Key()), it.Value())
 			}
+		case p.Kind == api.PolicyMongoOptions:
+			options = mongodb.WithListedOnly(options, p.Body)
 		case p.Kind == api.PolicyCollation:
 			options = catalog.WithOption(options, "collation", p.Body)
 		default:

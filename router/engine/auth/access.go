@@ -154,6 +154,27 @@ func renameRequirements(q *api.AlterRequest) []requirement {
 	return all
 }
 
+// onlyInserts reports whether the insert permission can stand for the write permission that a request needs on a
+// collection. An insert fails if its ID exists, so it changes no document.
+func onlyInserts(req api.Message, collection string) bool {
+	changes := func(it api.WriteItem) bool { return it.Op != api.OpInsert }
+	switch q := req.(type) {
+	case *api.WriteRequest:
+		return len(q.Items) > 0 && !slices.ContainsFunc(q.Items, changes)
+	case *api.CommitRequest:
+		return !slices.ContainsFunc(q.Collections, func(c api.TxnCollection) bool {
+			return c.Name == collection && slices.ContainsFunc(c.Writes, changes)
+		})
+	case *api.UniqueValuesRequest: // it tells no more than the insert would
+		return true
+	case *api.CreateCollectionRequest:
+		return q.Implicit
+	case *api.AlterRequest:
+		return q.Action == api.AlterCreateImplicitly && q.Name == collection
+	}
+	return false
+}
+
 // needsManage reports whether a request skips the schema, sets the creation time that a backup has, or reads a
 // dropped collection.
 func needsManage(req api.Message) bool {
@@ -279,6 +300,9 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 			return Denial(u.Name, api.RightOperate, "")
 		}
 		whole := v.Allowed(u, n.rights, of)
+		if !whole && n.rights == api.RightWrite && !entries && onlyInserts(req, n.on) && v.Allowed(u, api.RightInsert, of) {
+			whole, simple = true, false // the next request may be another kind of write
+		}
 		if !whole {
 			prefixes := v.Prefixes(u, n.rights, of)
 			if len(prefixes) == 0 || entries {

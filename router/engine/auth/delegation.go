@@ -20,6 +20,9 @@ func (s Scope) Holds(want api.Grant) bool {
 		prefix, pattern := strings.CutSuffix(g.On, "*")
 		if strings.HasPrefix(want.Prefix, g.Prefix) && (g.On == want.On || pattern && strings.HasPrefix(strings.TrimSuffix(want.On, "*"), prefix)) {
 			want.Rights &^= g.Rights
+			if g.Rights&api.RightWrite != 0 {
+				want.Rights &^= api.RightInsert
+			}
 		}
 	}
 	if want.Rights != 0 {
@@ -53,6 +56,7 @@ func (s Scope) UsesDatabaseOf(collection string) bool {
 // Administers reports whether the scope may see and change the user or role of a name.
 func (s Scope) Administers(name string) bool {
 	db, _, dotted := strings.Cut(name, ".")
+	dotted = dotted && !strings.Contains(db, "@") // ada@example.com belongs to no database
 	return s.Has(api.RightUsers, "") || dotted && s.Holds(api.Grant{Rights: api.RightUsers, On: db + ".*"})
 }
 
@@ -65,7 +69,7 @@ func (s Scope) delegated(req *api.AccessRequest) (bool, *api.Error) {
 		if u, ok := s.view.User(name); ok {
 			roles = slices.Concat(roles, u.Roles)
 		}
-	case api.AccessSetRole, api.AccessGrant, api.AccessRevoke, api.AccessDropRole:
+	case api.AccessSetRole, api.AccessReplaceRole, api.AccessGrant, api.AccessRevoke, api.AccessDropRole:
 		name, roles = req.Role.Name, []string{req.Role.Name}
 	default:
 		return false, nil

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
+	"crypto/sha1"
 	"crypto/sha256"
 	"net"
 	"sync"
@@ -83,31 +84,58 @@ func hostOf(addr string) string {
 // errWrongPassword is also the error for an unknown user.
 var errWrongPassword = api.Refuse(api.CodeNotLoggedIn, "authentication failed: wrong user name or password")
 
-// Login is a SCRAM-SHA-256 conversation with one client.
+// Login is a SCRAM conversation with one client.
 type Login struct {
 	all          *Logins
 	conversation *scram.ServerConversation
 	from         string // address
 	// Protocol names the client's protocol in the audit log. Empty means the native protocol.
 	Protocol string
-	// Qualify returns another name for the user that the client names. It has priority if such a user exists. May be nil.
+	// Qualify returns another name for the user that the client names. It has priority if such a user exists.
 	Qualify func(name string) string
 	user    string // the stored name
 	key     []byte // the stored key
 }
 
-// Begin starts a login from an address.
+// Begin starts a login with SCRAM-SHA-256 from an address.
 func (l *Logins) Begin(from string) (*Login, error) {
-	one := &Login{all: l, from: hostOf(from)}
-	server, err := scram.SHA256.NewServer(func(name string) (scram.StoredCredentials, error) {
-		if one.user = l.storedName(name); one.Qualify != nil {
-			if u, ok := l.view().User(l.storedName(one.Qualify(name))); ok {
-				one.user = u.Name
-			}
+	return l.begin(from, scram.SHA256, func(c *api.Credentials) (stored, server []byte) { return c.StoredKey, c.ServerKey })
+}
+
+// BeginSHA1 is Begin with SCRAM-SHA-1. For a user without such credentials it fails as a wrong password does.
+func (l *Logins) BeginSHA1(from string) (*Login, error) {
+	return l.begin(from, scram.SHA1, func(c *api.Credentials) (stored, server []byte) {
+		if c.SHA1 == nil {
+			unknown := []byte(rand.Text())[:sha1.Size]
+			return unknown, unknown
 		}
+		return c.SHA1.StoredKey, c.SHA1.ServerKey
+	})
+}
+
+// SHA1Of returns the credentials of SCRAM-SHA-1 of the user that a login would find, or nil. qualified is the result
+// of Login.Qualify.
+func (l *Logins) SHA1Of(name, qualified string) *api.SHA1Credentials {
+	return l.credentials(l.resolve(name, qualified)).SHA1
+}
+
+// resolve returns the stored name of the user that a client names.
+func (l *Logins) resolve(name, qualified string) string {
+	if u, ok := l.view().User(l.storedName(qualified)); ok {
+		return u.Name
+	}
+	return l.storedName(name)
+}
+
+func (l *Logins) begin(from string, hash scram.HashGeneratorFcn, keys func(*api.Credentials) (stored, server []byte)) (*Login, error) {
+	one := &Login{all: l, from: hostOf(from), Qualify: func(name string) string { return name }}
+	server, err := hash.NewServer(func(name string) (scram.StoredCredentials, error) {
+		one.user = l.resolve(name, one.Qualify(name))
 		c := l.credentials(one.user)
 		one.key = c.StoredKey
-		return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(c.Salt), Iters: int(c.Iterations)}, StoredKey: c.StoredKey, ServerKey: c.ServerKey}, nil
+		found := scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(c.Salt), Iters: int(c.Iterations)}}
+		found.StoredKey, found.ServerKey = keys(&c)
+		return found, nil
 	})
 	if err != nil {
 		return nil, err

@@ -61,11 +61,16 @@ func (c *Principal) scope(v *placement.View) Scope {
 // empty. A user whom an access policy restricts has none on that collection, and cannot read the cluster.
 func (s Scope) Has(rights api.Rights, collection string) bool {
 	if collection != "" && s.Restricted(collection) || placement.IsLinkCollection(collection) && s.Restricted("") {
-		rights &^= api.RightRead | api.RightWrite | api.RightManage
+		rights &^= api.RightRead | api.RightInsert | api.RightWrite | api.RightManage
 	} else if collection == "" && rights&api.RightRead != 0 && s.Restricted("") {
 		rights &^= api.RightRead
 	}
 	return s.all || s.user != nil && s.view.Allowed(s.user, rights, collection)
+}
+
+// MayInsert reports whether the scope's grants allow inserts with any ID. An access policy may still deny them.
+func (s Scope) MayInsert(collection string) bool {
+	return s.all || s.user != nil && s.view.Allowed(s.user, api.RightInsert, collection)
 }
 
 // SeesDefinitions reports whether the scope may list the indexes of a collection or the pipeline of a view.

@@ -23,7 +23,7 @@ var changing = map[string]api.Rights{
 // watching has the commands that tell of the server, and need the right to monitor or operate it.
 var watching = map[string]bool{
 	"serverStatus": true, "hostInfo": true, "getCmdLineOpts": true, "getLog": true, "getParameter": true, "replSetGetStatus": true, "replSetGetConfig": true,
-	"listShards": true, "balancerStatus": true, "top": true, "getDiagnosticData": true,
+	"listShards": true, "balancerStatus": true, "top": true, "getDiagnosticData": true, "checkMetadataConsistency": true,
 }
 
 // strangers has the commands of clients that have not logged in, or whose login has ended. Those on cursors
@@ -62,6 +62,9 @@ func (c *call) permit(name string) error {
 	on, err := c.target()
 	if err != nil {
 		return nil // a name that cannot be is refused in words
+	}
+	if name == "insert" && c.scope.MayInsert(on) {
+		return nil
 	}
 	return c.needs(right, on)
 }

@@ -31,7 +31,7 @@ func init() {
 		run: runCreate,
 	})
 	register("drop", command{writes: true, fields: shapes{"drop": anything, "collectionUUID": anything}, run: runDrop})
-	register("dropDatabase", command{writes: true, fields: shapes{"dropDatabase": anything}, run: runDropDatabase})
+	register("dropDatabase", command{writes: true, fields: shapes{"dropDatabase": whole | required}, run: runDropDatabase})
 	register("listCollections", command{
 		fields: shapes{"listCollections": anything, "filter": object, "nameOnly": boolean, "authorizedCollections": boolean, "cursor": object, "includePendingDrops": flag},
 		run:    runListCollections,
@@ -131,6 +131,9 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 	if c.has("viewOn") && schema != nil {
 		return refuse(codeInvalidOptions, "option not supported on a view: validator, validationLevel, validationAction")
 	}
+	if c.has("viewOn") && truth(fieldOf(c.get(optionImages), "enabled")) {
+		return refuse(codeInvalidOptions, "option not supported on a view: %s", optionImages)
+	}
 	if c.has("viewOn") {
 		return c.defineView(ctx, api.AlterCreateView, api.View{Name: name, Collation: c.get("collation")})
 	}
@@ -153,7 +156,7 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 	if schema != nil {
 		create.Policy = api.PolicyChange{Kind: api.PolicySchema, Body: schema}
 	}
-	err = c.create(ctx, create, options)
+	err = c.createListed(ctx, create, options)
 	if hasCode(err, api.CodeBadCollection) && apiError(err).Message == placement.IsView(name) {
 		return refuse(codeNamespaceExists, "a view %s already exists", c.namespace())
 	}
@@ -204,7 +207,7 @@ func (c *call) drop(ctx context.Context, action api.AlterAction, name string) er
 }
 
 func runDropDatabase(ctx context.Context, c *call, r *reply) error {
-	if n := c.list[0].value; !isNumber(n) || wholeOf(n) != 1 {
+	if c.number("dropDatabase") != 1 {
 		return refuse(5255100, "Have to pass 1 as 'dropDatabase' parameter")
 	}
 	if err := checkDatabase(c.db); err != nil {
@@ -310,6 +313,7 @@ func (c *call) listings(ctx context.Context, list []api.Descriptor) ([]doc.Order
 				if err != nil {
 					return nil, err
 				}
+				options = WithListedOnly(options, storedOnly(&one))
 				d = append(d, doc.E{Name: "options", Value: options}, doc.E{Name: "info", Value: doc.D{"readOnly": false}})
 			}
 		} else if !c.flag("nameOnly") {
@@ -317,7 +321,11 @@ func (c *call) listings(ctx context.Context, list []api.Descriptor) ([]doc.Order
 			if p := one.Policy(api.PolicyAccess); p != nil { // not an option: tools pass those to MongoDB's create
 				info = append(info, doc.E{Name: "accessPolicy", Value: doc.Raw(p.Body)})
 			}
-			d = append(d, doc.E{Name: "options", Value: WithCap(listedOptions(collectionOptions(&one), &one), one.Collection.Options)}, doc.E{Name: "info", Value: info}, doc.E{Name: "idIndex", Value: withCollation(idIndex, definition.PolicyBody(&one, api.PolicyCollation))})
+			options := WithListedOnly(listedOptions(collectionOptions(&one), &one), storedOnly(&one))
+			d = append(d, doc.E{Name: "options", Value: WithCap(options, one.Collection.Options)}, doc.E{Name: "info", Value: info})
+			if !named(options, optionClustered) {
+				d = append(d, doc.E{Name: "idIndex", Value: withCollation(idIndex, definition.PolicyBody(&one, api.PolicyCollation))})
+			}
 		}
 		all = append(all, d)
 	}
@@ -348,8 +356,12 @@ func runListDatabases(ctx context.Context, c *call, r *reply) error {
 			return err
 		}
 	}
+	names := databasesOf(list)
+	if c.scope.UsesDatabaseOf("admin.") { // it has users and commands, so tools expect it also without collections
+		names = sorted(append(names, "admin"))
+	}
 	var all []doc.Ordered
-	for _, name := range databasesOf(list) {
+	for _, name := range names {
 		d := doc.Ordered{{Name: "name", Value: name}}
 		if !c.flag("nameOnly") {
 			d = append(d, doc.E{Name: "sizeOnDisk", Value: doc.Long(sizes[name])}, doc.E{Name: "empty", Value: false})

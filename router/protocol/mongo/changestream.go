@@ -12,6 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/exec"
@@ -82,6 +83,9 @@ type streamEvents struct {
 func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int) error {
 	first, _ := doc.Element(steps, 0)
 	spec, _ := doc.Field(first, "$changeStream")
+	if spec.Kind() != doc.KindMap {
+		return refuse(6188500, "$changeStream must take a nested object but found: %s", query.TypeName(spec))
+	}
 	o, err := fieldsOf("$changeStream", spec, streamOptions)
 	if err != nil {
 		return err
@@ -121,6 +125,9 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 		t, _ := o.get("startAtOperationTime").MongoTime()
 		req.After = uint64(timestampOf(t) - 1)
 	}
+	if o.has("resumeAfter") && o.has("startAfter") {
+		return refuse(50865, "Do not specify both 'resumeAfter' and 'startAfter' in a $changeStream stage")
+	}
 	if begins > 1 {
 		return refuse(40674, "Only one type of resume option is allowed, but multiple were found.")
 	}
@@ -144,7 +151,7 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	case isNumber(c.list[0].value):
 		req.Database, err = c.db, checkDatabase(c.db)
 	default:
-		req.Collection, err = c.target()
+		req.Collection, err = c.writeTarget(ctx) // a view has no events
 		ns, s.one = c.namespace(), true
 	}
 	if err != nil {

@@ -53,9 +53,11 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 		return refuse(codeInvalidOptions, "option only supported on a view: viewOn, pipeline")
 	case d.View != nil && (c.has("index") || ofOptions || ofPolicies):
 		return refuse(codeInvalidOptions, "option not supported on a view: index, validator, validationLevel, validationAction, retentionSeconds, keepVersions, accessPolicy")
+	case c.has(optionImages) && (d.View != nil || d.Policy(api.PolicyTimeSeries) != nil):
+		return refuse(codeInvalidOptions, "option not supported on a view or a time series: %s", optionImages)
 	case c.named("accessPolicy") && !c.has("accessPolicy"):
 		return refuse(codeBadValue, "collMod: accessPolicy must be an object ({} removes the policy)")
-	case c.flag("dryRun") && (ofView || ofOptions || ofPolicies):
+	case c.flag("dryRun") && (ofView || ofOptions || ofPolicies || c.has(optionImages)):
 		return refuse(codeInvalidOptions, "collMod: dryRun is supported only for an index")
 	}
 	if d.View != nil {
@@ -108,7 +110,10 @@ func (c *call) modifyCollection(ctx context.Context, r *reply, d *api.Descriptor
 	if err == nil && c.hasValidatorOption() {
 		err = c.modifyValidator(ctx, d)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return c.modifyListedOnly(ctx, d.Collection.Name)
 }
 
 // setGlobal returns when queries use the global entries of an index, as createIndexes waits for a build.
@@ -142,13 +147,12 @@ func (c *call) checkPolicy(ctx context.Context, d *api.Descriptor, change api.Po
 }
 
 // checkImages checks whether a collection is to keep documents as they were before and after a change, for
-// change streams. All do, so it has no further effect.
+// change streams. All do, so the option is only listed.
 func (c *call) checkImages() error {
-	const option = "changeStreamPreAndPostImages"
-	if !c.has(option) {
+	if !c.has(optionImages) {
 		return nil
 	}
-	_, err := fieldsOf(c.of+"."+option, c.get(option), shapes{"enabled": boolean | required})
+	_, err := fieldsOf(c.of+"."+optionImages, c.get(optionImages), shapes{"enabled": boolean | required})
 	return err
 }
 

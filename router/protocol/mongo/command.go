@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/trace"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -73,8 +74,7 @@ func register(name string, c command, others ...string) {
 
 // instead says what does the work of MongoDB's commands that are not there.
 var instead = map[string]string{
-	"revokeRolesFromRole": "idb stores inherited privileges with a role's own: use updateRole",
-	"enableSharding":      alwaysSpread, "shardCollection": alwaysSpread,
+	"enableSharding": alwaysSpread, "shardCollection": alwaysSpread,
 	"replSetInitiate": setElsewhere, "replSetReconfig": setElsewhere, "replSetStepDown": setElsewhere,
 	"mapReduce": noMapReduce, "mapreduce": noMapReduce, "applyOps": noOplog,
 }
@@ -318,6 +318,9 @@ func mongoName(name string) (db, collection string, ok bool) {
 	back, err := collectionName(db, collection)
 	return db, collection, err == nil && back == name
 }
+
+// level is the cluster's level, as this node knows it.
+func (c *call) level() placement.Level { return c.s.o.Engine.Opts.Placement.View().Level }
 
 // now is $$NOW of a command.
 func now() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }

@@ -30,6 +30,7 @@ type conn struct {
 	readEnd time.Time // the time limit of reads; zero: there is none
 
 	login       *auth.Login   // in progress; nil: none
+	proved      bool          // login has had its last step
 	awaitsToken bool          // the first step of MONGODB-OIDC is done
 	who         auth.Identity // who has logged in; empty: nobody
 	app         string        // the name that the client's program has; empty: it told none

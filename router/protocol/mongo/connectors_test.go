@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -129,6 +130,16 @@ func TestSplitLargeEvent(t *testing.T) {
 	}
 }
 
+func TestStreamRejections(t *testing.T) {
+	_, nodes := serveAll(t, Options{})
+	runOnNodes(t, nodes, []nodeStep{
+		{0, `{"create":"c","viewOn":"source"}`, succeeded},
+		{0, streamCommand("", ""), "CommandNotSupportedOnView"},
+		{0, `{"aggregate":1,"pipeline":[{"$changeStream":1}],"cursor":{}}`, "6188500"},
+		{0, `{"aggregate":1,"pipeline":[{"$changeStream":{"showExpandedEvents":true}}],"cursor":{},"apiVersion":"1","apiStrict":true}`, "APIStrictError"},
+	})
+}
+
 func FuzzResumeToken(f *testing.F) {
 	for _, seed := range []string{"", "0100", "03000000000000000102", "820000000100000001040000000100000002FF"} {
 		f.Add(seed)
@@ -152,6 +163,11 @@ func TestSplitVector(t *testing.T) {
 	runOnNodes(t, nodes, []nodeStep{
 		{0, byID + `"force":true}`, "NamespaceNotFound"},
 		{0, `{"insert":"c","documents":[` + strings.Join(docs, ",") + `]}`, succeeded},
+	})
+	routertest.Until(t, "every shard group has counted the bytes of the insert", func() bool {
+		return regexp.MustCompile(`"size":30\d{5},`).MatchString(nodes[1].ask(`{"collStats":"c","$db":"d"}`))
+	})
+	runOnNodes(t, nodes, []nodeStep{
 		{1, byID + `"maxChunkSize":1}`, `[{"_id":52},{"_id":105},{"_id":158},{"_id":211},{"_id":264}]`},
 		{1, byID + `"maxChunkSizeBytes":2097152,"$db":"admin"}`, `[{"_id":104},{"_id":209}]`},
 		{1, byID + `"maxChunkSize":64}`, `"splitKeys":[]`},

@@ -9,6 +9,14 @@ import (
 
 // checkLayout checks the options of create that describe MongoDB's storage. Dumps and frameworks send them.
 func (c *call) checkLayout() error {
+	switch {
+	case c.has("autoIndexId") && !c.flag("autoIndexId"):
+		return refuse(50001, "autoIndexId cannot be false: every collection has an index on _id")
+	case c.flag("temp"):
+		return refuse(codeInvalidOptions, "the 'temp' field is an invalid option")
+	case c.flag("recordIdsReplicated"):
+		return refuse(codeNotSupported, "create: the option recordIdsReplicated is not supported")
+	}
 	return cmp.Or(c.checkClustered(), c.checkIDIndex(), checkStorageEngine(c.get("storageEngine")), c.checkIndexDefaults())
 }
 

@@ -5,7 +5,6 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
 )
 
@@ -140,7 +139,7 @@ func runHello(ctx context.Context, c *call, r *reply) error {
 		r.strings("compression", names...)
 	}
 	if c.has("saslSupportedMechs") {
-		r.strings("saslSupportedMechs", api.LoginSCRAM)
+		r.strings("saslSupportedMechs", c.s.offeredMechanisms(c.text("saslSupportedMechs"))...)
 	}
 	return nil
 }

@@ -143,9 +143,7 @@ func runCreateIndexes(ctx context.Context, c *call, r *reply) error {
 			return err
 		}
 	}
-	if d.Policy(api.PolicyTimeSeries) != nil { // MongoDB's have no index on _id
-		before--
-	}
+	before -= uncountedIndexes(d)
 	r.int32("numIndexesBefore", before)
 	r.int32("numIndexesAfter", before+len(added))
 	r.bool("createdCollectionAutomatically", created)
@@ -205,7 +203,7 @@ func runListIndexes(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	list := definitionsOf(d.Indexes)
+	list := listedIndexes(d)
 	if d.Policy(api.PolicyTimeSeries) != nil { // MongoDB's have no index on _id
 		list = list[1:]
 	}
@@ -230,7 +228,7 @@ func runDropIndexes(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	have := definitionsOf(d.Indexes)
+	have := listedIndexes(d)
 	names, err := chosen(have, c.get("index"))
 	if err != nil {
 		return err
@@ -246,7 +244,7 @@ func runDropIndexes(ctx context.Context, c *call, r *reply) error {
 			return err
 		}
 	}
-	r.int32("nIndexesWas", len(have))
+	r.int32("nIndexesWas", len(have)-uncountedIndexes(d))
 	return nil
 }
 
@@ -273,8 +271,10 @@ func chosen(have []doc.Raw, v doc.Raw) (names []string, err error) {
 	for _, index := range have {
 		is := indexName(index) == want || v.Kind() == doc.KindMap && indexKey(ListedIndex(index)).Equal(v)
 		switch {
-		case want == "*" && indexName(index) != "_id_":
+		case want == "*" && indexName(index) != "_id_" && !named(index, "clustered"):
 			names = append(names, indexName(index))
+		case is && named(index, "clustered"):
+			return nil, refuse(5979800, "It is illegal to drop the clusteredIndex")
 		case is && indexName(index) == "_id_":
 			return nil, refuse(codeInvalidOptions, "cannot drop _id index")
 		case is:

@@ -421,53 +421,6 @@ func wholeCollation(v doc.Raw) doc.Ordered {
 	return all
 }
 
-// signature are the options that make two indexes by one key different ones.
-var signature = []string{"collation", "partialFilterExpression", "unique", "sparse", "wildcardProjection"}
-
-func sameOptions(a, b doc.Raw, names ...string) bool {
-	for _, name := range names {
-		x, _ := doc.Field(a, name)
-		y, _ := doc.Field(b, name)
-		switch {
-		case x.Kind() == doc.KindMap && y.Kind() == doc.KindMap:
-			if doc.CompareOrdered(x, y) != 0 {
-				return false
-			}
-		case name == "expireAfterSeconds" && len(x) > 0 && len(y) > 0:
-			if doc.Compare(x, y) != 0 {
-				return false
-			}
-		case name == "expireAfterSeconds" && len(x)+len(y) > 0, truth(x) != truth(y), x.Kind() != y.Kind() && (x.Kind() == doc.KindMap || y.Kind() == doc.KindMap):
-			return false
-		}
-	}
-	return true
-}
-
-// conflicts says whether an index exists, or why it cannot exist beside the others.
-func conflicts(have []doc.Raw, index doc.Raw) (exists bool, err error) {
-	isText := func(index doc.Raw) bool { return slices.Contains(kindsOf(index), "text") }
-	for _, old := range have {
-		sameKey, sameName := sameIndexKey(old, index), indexName(old) == indexName(index)
-		same := sameKey && sameOptions(old, index, signature...)
-		switch {
-		case sameKey && indexName(old) == "_id_":
-			return true, nil
-		case isText(old) && isText(index) && !(same && sameName):
-			return false, refuse(codeIndexOptionsDiffer, "only one text index per collection allowed, found existing text index %q", indexName(old))
-		case same && sameOptions(old, index, "expireAfterSeconds", "hidden") && sameName && (isGlobal(old) || !isGlobal(index)):
-			return true, nil
-		case same && sameName:
-			return false, refuse(codeIndexOptionsDiffer, "An equivalent index already exists with the same name but different options: %s", shown(old))
-		case same:
-			return false, refuse(codeIndexOptionsDiffer, "Index already exists with a different name: %s", indexName(old))
-		case sameName:
-			return false, refuse(codeIndexKeysConflict, "An existing index has the same name as the requested index (%s) and is another one: %s", indexName(old), shown(old))
-		}
-	}
-	return false, nil
-}
-
 func isGlobal(index doc.Raw) bool { return truth(fieldOf(index, "global")) }
 
 func kindsOf(index doc.Raw) (kinds []string) {

@@ -46,14 +46,20 @@ func runSaslStart(ctx context.Context, c *call, r *reply) error {
 		return refuse(codeAuthentication, "this server has no users")
 	}
 	c.conn.awaitsToken = false
+	begin := c.s.o.Logins.Begin
 	switch mechanism, _ := c.get("mechanism").Str(); mechanism {
 	case api.LoginSCRAM:
+	case loginSHA1:
+		if !c.s.o.SCRAMSHA1 {
+			return refuse(codeAuthentication, "%s", errSHA1Off)
+		}
+		begin = c.s.o.Logins.BeginSHA1
 	case loginOIDC:
 		return c.tokenStep(ctx, r)
 	default:
 		return refuse(codeAuthentication, "unsupported authentication mechanism %s (use %s or %s)", mechanism, api.LoginSCRAM, loginOIDC)
 	}
-	login, err := c.s.o.Logins.Begin(c.conn.nc.RemoteAddr().String())
+	login, err := begin(c.conn.nc.RemoteAddr().String())
 	if err != nil {
 		return err
 	}
@@ -62,7 +68,7 @@ func runSaslStart(ctx context.Context, c *call, r *reply) error {
 	quick, cancel := context.WithTimeout(ctx, c.s.o.Engine.Opts.RoundTrip.Extend(250*time.Millisecond, 2))
 	defer cancel()
 	_, _ = c.s.o.Engine.Opts.Placement.Refresh(quick)
-	c.conn.login = login
+	c.conn.login, c.conn.proved = login, false
 	return c.saslStep(ctx, r)
 }
 
@@ -140,22 +146,21 @@ func runSaslContinue(ctx context.Context, c *call, r *reply) error {
 	return c.saslStep(ctx, r)
 }
 
-// saslStep takes the client's message. After the server's last one, drivers send an empty one.
+// saslStep takes the client's message. After the server's last one, drivers send another that says nothing: it
+// is empty, or from the Java driver 3.x a copy of the server's.
 func (c *call) saslStep(ctx context.Context, r *reply) error {
-	message := c.payload()
-	login, done := c.conn.login, true
+	login, done := c.conn.login, c.conn.proved
 	answer := ""
-	if len(message) > 0 || c.conn.who.User == "" {
-		last := false
-		var err error
-		if answer, last, err = login.Step(ctx, string(message)); err != nil || last && login.Who().User == api.NodeUser {
+	if !done {
+		next, last, err := login.Step(ctx, string(c.payload()))
+		if err != nil || last && login.Who().User == api.NodeUser {
 			c.conn.login = nil
 			return refuse(codeAuthentication, "Authentication failed.")
 		}
 		if last {
 			c.conn.who = login.Who()
 		}
-		done = false
+		answer, c.conn.proved = next, last
 	}
 	r.int32("conversationId", 1)
 	r.bool("done", done)

@@ -34,6 +34,7 @@ var permissions = []struct {
 }{
 	{api.RightRead, "find", "changeStream collStats dbStats indexStats listIndexes listSearchIndexes planCacheRead splitVector validate"},
 	{api.RightWrite, "insert remove update", ""},
+	{api.RightInsert, "insert", ""},
 	{api.RightManage, "createCollection createIndex dropCollection dropIndex",
 		"bypassDocumentValidation collMod convertToCapped createSearchIndexes dropDatabase dropSearchIndex enableProfiler renameCollectionSameDB updateSearchIndex"},
 	{api.RightUsers, "createRole createUser dropRole dropUser grantRole revokeRole", "changePassword viewRole viewUser"},
@@ -45,15 +46,21 @@ var commonActions = []string{"changeOwnPassword", "killCursors", "listCollection
 
 // accountName is idb's name for a user or a role of a database, as catalog.Name is for a collection.
 func accountName(db, name string) string {
-	if (db == "admin" || db == "$external") && !strings.Contains(name, ".") {
+	if _, _, named := cutDatabase(name); (db == "admin" || db == "$external") && !named {
 		return name
 	}
 	return strings.Replace(db, "$external", "admin", 1) + "." + name
 }
 
+// cutDatabase divides a name at its first dot, unless that is in the domain of an email address.
+func cutDatabase(account string) (db, name string, found bool) {
+	db, name, found = strings.Cut(account, ".")
+	return db, name, found && !strings.Contains(db, "@")
+}
+
 // splitAccount is the inverse of accountName.
 func splitAccount(account string) (db, name string) {
-	if db, name, _ := strings.Cut(account, "."); name != "" && checkDatabase(db) == nil {
+	if db, name, found := cutDatabase(account); found && name != "" && checkDatabase(db) == nil {
 		return db, name
 	}
 	return "admin", account
@@ -79,6 +86,14 @@ func roleReference(role string) doc.Ordered {
 	return doc.Ordered{{Name: "role", Value: name}, {Name: "db", Value: db}}
 }
 
+func roleReferences(roles []string) []any {
+	list := []any{}
+	for _, role := range roles {
+		list = append(list, roleReference(role))
+	}
+	return list
+}
+
 // builtInRole returns the built-in role of MongoDB or of idb that has a name in idb.
 func builtInRole(role string) (api.Role, bool) {
 	if db, name, _ := strings.Cut(role, "."); databaseRoles[name] != 0 && db != catalog.DefaultDatabase {
@@ -97,25 +112,97 @@ func builtInRole(role string) (api.Role, bool) {
 // errDefaultDatabase rejects a grant that has no name prefix.
 var errDefaultDatabase = refuse(codeBadValue, "permissions cannot be granted on the whole database %s, whose collections have no common name prefix (name its collections, or use another database)", catalog.DefaultDatabase)
 
-// parsePrivileges converts an array of privileges to grants, one for each name or pattern.
-func parsePrivileges(privileges doc.Raw) (grants []api.Grant, err error) {
-	actions := map[string][]string{}
-	for it := privileges.Iter(); it.Next(); {
-		p, err := fieldsOf("privileges", it.Value(), shapes{"resource": object | required, "actions": array | required})
+// privilege is one of MongoDB's: some actions, in order, on a resource.
+type privilege struct {
+	resource doc.Raw
+	actions  []string
+}
+
+// privileges has one entry for each resource.
+type privileges []privilege
+
+// parsePrivileges reads an array of privileges.
+func parsePrivileges(v doc.Raw) (list privileges, err error) {
+	for it := v.Iter(); it.Next(); {
+		f, err := fieldsOf("privileges", it.Value(), shapes{"resource": object | required, "actions": array | required})
 		if err != nil {
 			return nil, err
 		}
-		on, err := parseResource(p.get("resource"))
-		if err != nil {
+		p := privilege{resource: f.get("resource")}
+		if _, err := parseResource(p.resource); err != nil {
 			return nil, err
 		}
-		for one := p.get("actions").Iter(); one.Next(); {
+		if named(p.resource, "db") { // its fields may be in any order
+			p.resource = resourceOf(fieldOf(p.resource, "db"), fieldOf(p.resource, "collection"))
+		}
+		for one := f.get("actions").Iter(); one.Next(); {
 			action, ok := one.Value().Str()
 			if !ok {
 				return nil, refuse(codeTypeMismatch, "an action must be a string, not %s", query.TypeName(one.Value()))
 			}
-			actions[on] = append(actions[on], action)
+			p.actions = append(p.actions, action)
 		}
+		list = list.with(p)
+	}
+	return list, nil
+}
+
+func resourceOf(db, collection doc.Raw) doc.Raw {
+	return catalog.WithOption(catalog.WithOption(nil, "db", db), "collection", collection)
+}
+
+func (list privileges) index(resource doc.Raw) int {
+	return slices.IndexFunc(list, func(p privilege) bool { return p.resource.Equal(resource) })
+}
+
+// with returns the union of privileges.
+func (list privileges) with(more ...privilege) privileges {
+	list = slices.Clone(list)
+	for _, p := range more {
+		if i := list.index(p.resource); i >= 0 {
+			list[i].actions = sorted(slices.Concat(list[i].actions, p.actions))
+		} else if len(p.actions) > 0 {
+			list = append(list, privilege{p.resource, sorted(p.actions)})
+		}
+	}
+	return list
+}
+
+// without removes actions. Those that a permission only includes go with an action that it needs.
+func (list privileges) without(less privileges) (rest privileges) {
+	for _, p := range list {
+		var gone []string
+		if i := less.index(p.resource); i >= 0 {
+			gone = slices.Clone(less[i].actions)
+		}
+		for _, permission := range permissions {
+			if slices.ContainsFunc(strings.Fields(permission.needs), func(a string) bool { return slices.Contains(gone, a) }) {
+				gone = append(gone, strings.Fields(permission.includes)...)
+			}
+		}
+		p.actions = slices.DeleteFunc(slices.Clone(p.actions), func(a string) bool { return slices.Contains(gone, a) })
+		rest = rest.with(p)
+	}
+	return rest
+}
+
+func (list privileges) listed() []any {
+	out := []any{}
+	for _, p := range list {
+		out = append(out, doc.Ordered{{Name: "resource", Value: p.resource}, {Name: "actions", Value: p.actions}})
+	}
+	return out
+}
+
+// grants converts privileges to grants, one for each name or pattern.
+func (list privileges) grants() (grants []api.Grant, err error) {
+	actions := map[string][]string{}
+	for _, p := range list {
+		on, err := parseResource(p.resource)
+		if err != nil {
+			return nil, err
+		}
+		actions[on] = append(actions[on], p.actions...)
 	}
 	for _, on := range slices.Sorted(maps.Keys(actions)) {
 		g, allowed := api.Grant{On: on}, slices.Clone(commonActions)
@@ -128,6 +215,9 @@ func parsePrivileges(privileges doc.Raw) (grants []api.Grant, err error) {
 		}
 		if i := slices.IndexFunc(actions[on], func(a string) bool { return !slices.Contains(allowed, a) }); i >= 0 {
 			return nil, unmappedAction(actions[on][i])
+		}
+		if g.Rights&api.RightWrite != 0 {
+			g.Rights &^= api.RightInsert
 		}
 		if on == "" {
 			g.On = "*"
@@ -184,19 +274,16 @@ func addGrants(list []api.Grant, more ...api.Grant) []api.Grant {
 }
 
 // privilegesOf describes grants. A permission for which MongoDB has no actions keeps its own name.
-func privilegesOf(grants []api.Grant) []any {
-	out := []any{}
-	add := func(resource doc.Ordered, rights api.Rights) {
+func privilegesOf(grants []api.Grant) (list privileges) {
+	add := func(resource doc.Raw, rights api.Rights) {
 		var actions []string
 		for _, p := range permissions {
 			if rights&p.right != 0 {
 				actions, rights = append(actions, strings.Fields(p.needs+" "+p.includes)...), rights&^p.right
 			}
 		}
-		if actions = append(actions, strings.Fields(strings.ReplaceAll(rights.String(), ",", " "))...); len(actions) > 0 {
-			slices.Sort(actions)
-			out = append(out, doc.Ordered{{Name: "resource", Value: resource}, {Name: "actions", Value: actions}})
-		}
+		actions = append(actions, strings.Fields(strings.ReplaceAll(rights.String(), ",", " "))...)
+		list = list.with(privilege{resource, actions})
 	}
 	for _, g := range grants {
 		db, collection := catalog.Namespace(g.On)
@@ -205,14 +292,15 @@ func privilegesOf(grants []api.Grant) []any {
 		}
 		if g.On == "*" {
 			db = ""
-			add(doc.Ordered{{Name: "cluster", Value: true}}, g.Rights&^(dataRights|api.RightUsers))
-			g.Rights &= dataRights | api.RightUsers
+			const ofDatabases = dataRights | api.RightInsert | api.RightUsers
+			add(catalog.WithOption(nil, "cluster", doc.AppendBool(nil, true)), g.Rights&^ofDatabases)
+			g.Rights &= ofDatabases
 		}
-		resource := doc.Ordered{{Name: "db", Value: db}, {Name: "collection", Value: collection}}
+		resource := resourceOf(doc.AppendString(nil, db), doc.AppendString(nil, collection))
 		if g.Prefix != "" {
-			resource = append(resource, doc.E{Name: "idPrefix", Value: g.Prefix})
+			resource = catalog.WithOption(resource, "idPrefix", doc.AppendString(nil, g.Prefix))
 		}
 		add(resource, g.Rights)
 	}
-	return out
+	return list
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/catalog"
 )
 
@@ -17,6 +18,7 @@ func init() {
 	registerAccess("grantPrivilegesToRole", text, shapes{"privileges": array | required}, changeRole(api.AccessGrant))
 	registerAccess("grantRolesToRole", text, shapes{"roles": array | required}, changeRole(api.AccessGrant))
 	registerAccess("revokePrivilegesFromRole", text, shapes{"privileges": array | required}, changeRole(api.AccessRevoke))
+	registerAccess("revokeRolesFromRole", text, shapes{"roles": array | required}, changeRole(api.AccessRevoke))
 	registerAccess("dropRole", text, nil, changeRole(api.AccessDropRole))
 	registerAccess("dropAllRolesFromDatabase", anything, nil, runDropAllRoles)
 	register("rolesInfo", command{run: withAccess(runRolesInfo), fields: shapes{
@@ -69,52 +71,104 @@ func (c accessCall) storeRoles(ctx context.Context) ([]string, error) {
 	return names, err
 }
 
-// grants returns the command's privileges, with those of the roles that it names. idb's roles do not inherit, so
-// those must be built in and never change.
-func (c accessCall) grants() ([]api.Grant, error) {
-	grants, err := parsePrivileges(c.get("privileges"))
-	if err != nil {
-		return nil, err
-	}
-	names, err := c.roleNames(c.get("roles"))
-	for _, name := range names {
-		role, builtIn := builtInRole(name)
-		if !builtIn {
-			return nil, refuse(codeNotSupported, "a role can inherit only from built-in roles (give its users the role %s too)", name)
-		}
-		grants = addGrants(grants, role.Grants...)
-	}
-	return grants, err
-}
+// roleAttempts bounds how often a command computes a role again because others have changed it.
+const roleAttempts = 10
 
-// changeRole makes a command that names a role, and perhaps privileges.
+// changeRole makes a command that names a role, and perhaps privileges or roles.
 func changeRole(change api.AccessChange) func(context.Context, accessCall, *reply) error {
 	return func(ctx context.Context, c accessCall, _ *reply) error {
-		name := roleName(c.db, c.text(c.of))
-		old, exists := c.storedRole(name)
-		switch _, builtIn := builtInRole(name); {
-		case builtIn || c.text(c.of) == "":
-			return refuse(codeBadValue, "%s: the role name '%s' is empty, or that of a built-in role", c.of, c.text(c.of))
-		case exists && c.of == "createRole":
-			return refuse(codeRoleExists, "Role \"%s@%s\" already exists", c.text(c.of), c.db)
-		case !exists && c.of != "createRole":
-			return refuse(codeRoleNotFound, "Could not find role: %s@%s", c.text(c.of), c.db)
-		case c.of == "updateRole" && !(c.has("privileges") && c.has("roles")):
-			return refuse(codeBadValue, "updateRole needs both privileges and roles, because idb stores inherited privileges with a role's own")
-		case change == api.AccessDropRole:
-			return c.dropRole(ctx, name)
+		err := c.changeRole(ctx, change)
+		for i := 1; i < roleAttempts && hasCode(err, api.CodeVersionConflict); i++ {
+			var e *api.Error
+			c.AccessReply, e = c.engine.Access(ctx, &api.AccessRequest{Change: api.AccessList})
+			if e != nil {
+				return e
+			}
+			err = c.changeRole(ctx, change)
 		}
-		grants, err := c.grants()
+		return err
+	}
+}
+
+func (c accessCall) changeRole(ctx context.Context, change api.AccessChange) (err error) {
+	name := roleName(c.db, c.text(c.of))
+	old, exists := c.storedRole(name)
+	switch _, builtIn := builtInRole(name); {
+	case builtIn || c.text(c.of) == "":
+		return refuse(codeBadValue, "%s: the role name '%s' is empty, or that of a built-in role", c.of, c.text(c.of))
+	case exists && c.of == "createRole":
+		return refuse(codeRoleExists, "Role \"%s@%s\" already exists", c.text(c.of), c.db)
+	case !exists && c.of != "createRole":
+		return refuse(codeRoleNotFound, "Could not find role: %s@%s", c.text(c.of), c.db)
+	case change == api.AccessDropRole:
+		return c.dropRole(ctx, name)
+	case !c.has("privileges") && !c.has("roles"):
+		return refuse(codeBadValue, "Must specify at least one field to update in updateRole")
+	}
+	var given roleDefinition
+	given.privileges, err = parsePrivileges(c.get("privileges"))
+	if err != nil {
+		return err
+	}
+	given.roles, err = c.roleNames(c.get("roles"))
+	if err != nil {
+		return err
+	}
+	req := api.AccessRequest{Change: api.AccessSetRole, Role: api.Role{Name: name}}
+	before, defined := definitionOf(&old)
+	switch {
+	case c.has("privileges") && c.has("roles"): // nothing remains of the old role
+	case defined:
+		req.Change, req.All.Roles = api.AccessReplaceRole, []api.Role{old}
+	default:
+		return c.changeGrants(ctx, change, &old, given)
+	}
+	after := before.changedBy(c.call, given)
+	req.Role.Grants, err = after.grants()
+	if err == nil && c.level() >= placement.Level5 {
+		req.Role.Definition, err = after.encode()
+	}
+	if err != nil {
+		return err
+	}
+	return c.change(ctx, req)
+}
+
+// changeGrants changes a role without a definition, in which inherited privileges cannot be told from its own.
+func (c accessCall) changeGrants(ctx context.Context, change api.AccessChange, old *api.Role, given roleDefinition) error {
+	if change == api.AccessSetRole || c.of == "revokeRolesFromRole" {
+		return refuse(codeBadValue, "%s: idb stores the inherited privileges of this role with its own "+
+			"(use updateRole with both privileges and roles)", c.of)
+	}
+	grants, err := given.grants()
+	if err != nil {
+		return err
+	}
+	if change == api.AccessRevoke {
+		grants, err = revocable(grants, old.Grants)
 		if err != nil {
 			return err
 		}
-		if change == api.AccessRevoke { // MongoDB ignores those that the role lacks
-			grants = slices.DeleteFunc(grants, func(g api.Grant) bool {
-				return !slices.ContainsFunc(old.Grants, func(o api.Grant) bool { return o.On == g.On && o.Prefix == "" && o.Rights&g.Rights != 0 })
-			})
-		}
-		return c.change(ctx, api.AccessRequest{Change: change, Role: api.Role{Name: name, Grants: grants}})
 	}
+	return c.change(ctx, api.AccessRequest{Change: change, Role: api.Role{Name: old.Name, Grants: grants}})
+}
+
+// revocable returns the parts of grants that a role has. MongoDB ignores the others.
+func revocable(grants, have []api.Grant) (held []api.Grant, err error) {
+	for _, g := range grants {
+		i := slices.IndexFunc(have, func(o api.Grant) bool { return o.On == g.On && o.Prefix == "" })
+		switch {
+		case i < 0:
+			continue
+		case g.Rights&api.RightInsert != 0 && have[i].Rights&api.RightWrite != 0:
+			return nil, unmappedAction("update")
+		case g.Rights&api.RightWrite != 0:
+			g.Rights |= api.RightInsert
+		}
+		g.Rights &= have[i].Rights
+		held = addGrants(held, g)
+	}
+	return held, nil
 }
 
 // dropRole takes a role from its users, and then drops it.
@@ -160,11 +214,15 @@ func runRolesInfo(_ context.Context, c accessCall, r *reply) (err error) {
 		}
 		db, short := splitAccount(name)
 		d := append(doc.Ordered{{Name: "_id", Value: db + "." + short}}, roleReference(name)...)
-		d = append(d, doc.E{Name: "isBuiltin", Value: builtIn}, doc.E{Name: "roles", Value: []any{}}, doc.E{Name: "inheritedRoles", Value: []any{}})
-		if privileges := privilegesOf(role.Grants); c.flag("showPrivileges") {
-			d = append(d, doc.E{Name: "privileges", Value: privileges}, doc.E{Name: "inheritedPrivileges", Value: privileges})
+		definition, _ := definitionOf(&role)
+		inherited := roleReferences(definition.roles)
+		d = append(d, doc.E{Name: "isBuiltin", Value: builtIn}, doc.E{Name: "roles", Value: inherited},
+			doc.E{Name: "inheritedRoles", Value: inherited})
+		if c.flag("showPrivileges") {
+			d = append(d, doc.E{Name: "privileges", Value: definition.privileges.listed()},
+				doc.E{Name: "inheritedPrivileges", Value: definition.inheritedPrivileges().listed()})
 		}
-		roles = append(roles, d)
+		roles = append(roles, c.withRestrictions(d))
 	}
 	return r.fields(doc.Ordered{{Name: "roles", Value: roles}})
 }

@@ -33,7 +33,9 @@ type Options struct {
 	Engine *engine.Engine
 	// Logins check passwords. Nil: there are no users.
 	Logins *auth.Logins
-	Logger Logger
+	// SCRAMSHA1 allows that mechanism, and gives new passwords its credentials.
+	SCRAMSHA1 bool
+	Logger    Logger
 	// Admit refuses a connection for what it shows of itself. Nil: none.
 	Admit func(net.Conn) error
 	// Unavailable returns why the node can serve no request, or nil. Meanwhile hello fails, so that

@@ -9,17 +9,42 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 func init() {
 	register("listShards", command{admin: true, fields: shapes{"listShards": anything}, run: func(_ context.Context, c *call, r *reply) error {
 		return r.fields(doc.Ordered{{Name: "shards", Value: c.shards()}})
 	}})
+	register("checkMetadataConsistency", command{
+		fields: shapes{"checkMetadataConsistency": anything, "checkIndexes": flag, "cursor": object},
+		run:    runCheckMetadataConsistency,
+	})
 	register("balancerStatus", command{admin: true, fields: shapes{"balancerStatus": anything}, run: func(_ context.Context, c *call, r *reply) error {
 		r.string("mode", c.balancerMode())
 		r.bool("inBalancerRound", len(c.s.o.Engine.Opts.Placement.View().Moves) > 0)
 		return nil
 	}})
+}
+
+// runCheckMetadataConsistency finds nothing. MongoDB's command compares the catalogs of the shards with each other,
+// and idb has one catalog for all of them.
+func runCheckMetadataConsistency(ctx context.Context, c *call, r *reply) (err error) {
+	ns := c.db + ".$cmd.aggregate"
+	if isNumber(c.list[0].value) {
+		err = checkDatabase(c.db)
+	} else {
+		ns = c.namespace()
+		_, err = c.target()
+	}
+	if err != nil {
+		return err
+	}
+	most, err := batchSize(c.get("cursor"), -1)
+	if err != nil {
+		return err
+	}
+	return c.answer(ctx, r, ns, pipeline.List(nil), most, false)
 }
 
 // configCollections are those of the database config that sh.status() reads. The empty ones describe chunks.

@@ -76,6 +76,8 @@ func unstableStage(stages doc.Raw) string {
 			return name
 		case name == "$collStats" && (spec.Len() != 1 || !named(spec, "count")):
 			return "$collStats with other options than count"
+		case name == "$changeStream" && named(spec, "showExpandedEvents"):
+			return "$changeStream with showExpandedEvents"
 		case name == "$lookup" || name == "$unionWith" || name == "$facet":
 			for options := spec.Iter(); options.Next(); {
 				if nested := unstableStage(options.Value()); nested != "" {

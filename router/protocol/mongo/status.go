@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/engine"
 )
@@ -195,10 +194,10 @@ func runGetCmdLineOpts(_ context.Context, _ *call, r *reply) error {
 }
 
 // parameters are those that clients look at.
-func parameters() doc.Ordered {
+func (s *Server) parameters() doc.Ordered {
 	return doc.Ordered{
 		{Name: "featureCompatibilityVersion", Value: doc.Ordered{{Name: "version", Value: "8.0"}}},
-		{Name: "authenticationMechanisms", Value: []any{api.LoginSCRAM}},
+		{Name: "authenticationMechanisms", Value: s.mechanisms()},
 		{Name: "transactionLifetimeLimitSeconds", Value: int(engine.InteractiveTimeout.Seconds())},
 		{Name: "localLogicalSessionTimeoutMinutes", Value: sessionMinutes},
 		{Name: "cursorTimeoutMillis", Value: 600_000},
@@ -214,7 +213,7 @@ func runGetParameter(_ context.Context, c *call, r *reply) error {
 	if asked.Kind() == doc.KindMap {
 		all = truth(fieldOf(asked, "allParameters"))
 	}
-	found := slices.DeleteFunc(parameters(), func(p doc.E) bool { return !all && !c.named(p.Name) })
+	found := slices.DeleteFunc(c.s.parameters(), func(p doc.E) bool { return !all && !c.named(p.Name) })
 	if len(found) == 0 {
 		return refuse(codeInvalidOptions, "no option found to get")
 	}

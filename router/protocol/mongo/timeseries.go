@@ -129,6 +129,9 @@ func Policies(options doc.Raw) (all []api.PolicyChange) {
 	if v := fieldOf(options, "timeseries"); v.Kind() == doc.KindMap {
 		all = append(all, api.PolicyChange{Kind: api.PolicyTimeSeries, Body: v})
 	}
+	if v := listedOnly(options); v != nil {
+		all = append(all, api.PolicyChange{Kind: api.PolicyMongoOptions, Body: v})
+	}
 	return all
 }
 
@@ -161,7 +164,7 @@ func timeIndex(d *api.Descriptor) *api.IndexInfo {
 // completes the indexes of a time series.
 func (c *call) create(ctx context.Context, req api.AlterRequest, options doc.Raw) error {
 	if d, _ := c.describe(ctx, req.Name); d != nil && d.View == nil {
-		have, wanted := listedOptions(nil, d), options
+		have, wanted := WithListedOnly(listedOptions(nil, d), options), options // createListed compares those
 		if timeIndex(d) == nil {
 			wanted = catalog.WithOption(wanted, "expireAfterSeconds", nil)
 		}

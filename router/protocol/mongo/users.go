@@ -2,13 +2,12 @@ package mongo
 
 import (
 	"context"
-	"crypto/rand"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/pipeline"
@@ -45,6 +44,9 @@ func withAccess(run func(context.Context, accessCall, *reply) error) func(contex
 	return func(ctx context.Context, c *call, r *reply) error {
 		if err := checkDatabase(c.db); err != nil && c.db != "$external" {
 			return err
+		}
+		if c.of == "createUser" && strings.Contains(c.db, "@") { // its name would be that of a user of admin
+			return refuse(codeBadValue, "a database with @ in its name cannot have users (create the user in admin)")
 		}
 		list, e := c.engine.Access(ctx, &api.AccessRequest{Change: api.AccessList})
 		if e != nil {
@@ -100,33 +102,6 @@ func (c accessCall) change(ctx context.Context, req api.AccessRequest) error {
 
 // userName is idb's name for the user that the command names.
 func (c accessCall) userName() string { return accountName(c.db, c.text(c.of)) }
-
-// credentials returns those of the command's password; none if it has no password.
-func (c accessCall) credentials() (api.Credentials, error) {
-	for it := c.get("mechanisms").Iter(); it.Next(); {
-		if name, _ := it.Value().Str(); name != api.LoginSCRAM {
-			return api.Credentials{}, refuse(codeBadValue, "unsupported authentication mechanism %s (use %s)", shown(it.Value()), api.LoginSCRAM)
-		}
-	}
-	password := c.text("pwd")
-	switch {
-	case c.has("digestPassword") && !c.flag("digestPassword"):
-		return api.Credentials{}, refuse(codeBadValue, "Use of SCRAM-SHA-256 requires undigested passwords")
-	case c.db == "$external" && c.has("pwd"):
-		return api.Credentials{}, refuse(codeBadValue, "Cannot set the password for users defined on the '$external' database")
-	case c.db == "$external" && c.of == "createUser": // it logs in with a certificate
-		password = rand.Text()
-	case !c.has("pwd") && c.of == "updateUser":
-		return api.Credentials{}, nil
-	case password == "":
-		return api.Credentials{}, refuse(codeBadValue, "Must provide a 'pwd' field that is not empty")
-	}
-	credentials, err := login.Credentials("user", password) // they do not depend on the name
-	if err != nil {
-		return credentials, refuse(codeBadValue, "the password has a character that SASLprep prohibits")
-	}
-	return credentials, nil
-}
 
 func runCreateUser(ctx context.Context, c accessCall, _ *reply) error {
 	if !c.has("roles") || c.text(c.of) == "" {
@@ -246,13 +221,15 @@ func runUsersInfo(_ context.Context, c accessCall, r *reply) error {
 			continue
 		}
 		db, name := splitAccount(u.Name)
-		roles, privileges := c.describeRoles(u.Roles)
 		d := doc.Ordered{
-			{Name: "_id", Value: db + "." + name}, {Name: "user", Value: name}, {Name: "db", Value: db}, {Name: "roles", Value: roles}, {Name: "mechanisms", Value: []any{api.LoginSCRAM}},
+			{Name: "_id", Value: db + "." + name}, {Name: "user", Value: name}, {Name: "db", Value: db},
+			{Name: "roles", Value: roleReferences(u.Roles)}, {Name: "mechanisms", Value: c.storedMechanisms(u.Name)},
 		}
 		if c.flag("showPrivileges") {
+			roles, privileges := c.describeRoles(u.Roles)
 			d = append(d, doc.E{Name: "inheritedRoles", Value: roles}, doc.E{Name: "inheritedPrivileges", Value: privileges})
 		}
+		d = c.withRestrictions(d)
 		all = append(all, d)
 	}
 	users, err := matching(filter, all)
@@ -262,17 +239,29 @@ func runUsersInfo(_ context.Context, c accessCall, r *reply) error {
 	return r.value("users", pipeline.Array(users))
 }
 
-// describeRoles returns the references of roles, and the privileges of those that the command's user may see.
-func (c *call) describeRoles(names []string) (roles, privileges []any) {
-	roles = []any{}
-	var grants []api.Grant
-	for _, name := range names {
-		roles = append(roles, roleReference(name))
-		if role, ok := c.s.o.Engine.Opts.Placement.View().Role(name); ok && (c.scope.Administers(name) || slices.Contains(c.scope.Subject().Roles, name)) {
-			grants = addGrants(grants, role.Grants...)
-		}
+// withRestrictions adds the authentication restrictions of a user or role if they are requested. There are none.
+func (c *call) withRestrictions(d doc.Ordered) doc.Ordered {
+	if !c.flag("showAuthenticationRestrictions") {
+		return d
 	}
-	return roles, privilegesOf(grants)
+	return append(d, doc.E{Name: "authenticationRestrictions", Value: []any{}},
+		doc.E{Name: "inheritedAuthenticationRestrictions", Value: []any{}})
+}
+
+// describeRoles returns the references of roles and of those that they inherit, and their privileges. A role that the
+// command's user may not see has only its reference.
+func (c *call) describeRoles(names []string) (roles, listed []any) {
+	all := slices.Clone(names)
+	var list privileges
+	for _, name := range names {
+		role, ok := c.s.o.Engine.Opts.Placement.View().Role(name)
+		if !ok || !c.scope.Administers(name) && !slices.Contains(c.scope.Subject().Roles, name) {
+			continue
+		}
+		d, _ := definitionOf(role)
+		all, list = append(all, d.roles...), list.with(d.inheritedPrivileges()...)
+	}
+	return roleReferences(sorted(all)), list.listed()
 }
 
 func runConnectionStatus(_ context.Context, c *call, r *reply) error {

@@ -210,7 +210,8 @@ func (g *Gate) WhoAmI(w http.ResponseWriter, r *http.Request) {
 func writeCaller(w http.ResponseWriter, c Caller) {
 	rights := []string{}
 	for _, right := range api.AllRights() {
-		if c.May(right, "") {
+		included := right == api.RightInsert && c.May(api.RightWrite, "")
+		if c.May(right, "") && !included {
 			rights = append(rights, right.String())
 		}
 	}

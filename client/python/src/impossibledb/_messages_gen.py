@@ -290,6 +290,7 @@ class Credentials:
     iterations: int = 0
     stored_key: bytes = b""
     server_key: bytes = b""
+    sha1: SHA1Credentials | None = None
 
 
 @dataclasses.dataclass(slots=True)
@@ -886,6 +887,14 @@ class Revocation:
 class Role:
     name: str = ""
     grants: list[Grant] = dataclasses.field(default_factory=list)
+    definition: bytes = b""
+
+
+@dataclasses.dataclass(slots=True)
+class SHA1Credentials:
+    stored_key: bytes = b""
+    server_key: bytes = b""
+    only: bool = False
 
 
 @dataclasses.dataclass(slots=True)
@@ -1277,6 +1286,7 @@ REVISION_USER = 3
 REVISION_VIEW = 6
 RIGHT_AUDIT = 64
 RIGHT_EXECUTE = 512
+RIGHT_INSERT = 1024
 RIGHT_MANAGE = 4
 RIGHT_MONITOR = 32
 RIGHT_OPERATE = 8
@@ -1311,7 +1321,7 @@ LAYOUTS: dict[type[Any], str] = {
     CopySchedule: "string uint64 uint64 uint64 string",
     Cost: "uint32 uint64 uint64 uint64 uint64 uint64",
     CreateCollectionRequest: "string CollectionOptions RequestID bool",
-    Credentials: "bytes uint32 bytes bytes",
+    Credentials: "bytes uint32 bytes bytes *SHA1Credentials?",
     DescribeReply: "[]Descriptor string?",
     DescribeRequest: "string bool bool? bool? uint64? bool? uint64? string? bool? string?",
     Descriptor: "CollectionInfo uint64 []IndexInfo *View bool []Policy? []Policy? uint64? uint64?",
@@ -1369,7 +1379,8 @@ LAYOUTS: dict[type[Any], str] = {
     Revision: "uint64 uint32 uint32 CollectionOptions []IndexInfo uint32 Settings uint32 uint32 View string AccessState *Policy?",
     Revisions: "uint64 []Revision",
     Revocation: "string string",
-    Role: "string []Grant",
+    Role: "string []Grant bytes?",
+    SHA1Credentials: "bytes bytes bool",
     SessionAggregateRequest: "RequestID AggregateRequest []PipelineSource",
     SessionBeginReply: "RequestID RequestID uint64 uint32",
     SessionBeginRequest: "bool uint64 uint32 uint32 *SessionBeginReply",
