@@ -22,7 +22,7 @@ install() (
     source=$PWD/scripts/$mode/$1
     [ -d "$source" ] || { echo "apps.sh: scripts/$mode has no $1" >&2; exit 2; }
     mkdir -p "$dir/$1"
-    cp -r "$source" "$dir"
+    cp -rL "$source" "$dir" # two versions of a driver share their check
     cd "$dir/$1"
     if [ -f pom.xml ]; then
         pins=$(cat pom.xml src/main/java/check/*)

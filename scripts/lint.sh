@@ -16,8 +16,10 @@ python=(apps ask compare/orders compare/scale compare/sdks.py compare/text compa
     "$dir/node_modules/.bin/biome" ci --error-on-warnings apps suites
 )
 if command -v mvn >/dev/null || [ -n "${CI:-}" ]; then
-    cp -r scripts/apps/spring "$dir"
-    mvn --quiet --batch-mode -f "$dir/spring" checkstyle:check
+    for app in spring java-3; do
+        cp -r "scripts/apps/$app" "$dir"
+        mvn --quiet --batch-mode -f "$dir/$app" checkstyle:check
+    done
 fi
 
 need_package shellcheck shellcheck

@@ -56,6 +56,14 @@ need_mongod() {
     export MONGOD IDB_TEST_MONGOD=$MONGOD
 }
 
+# need_monitors provides mongostat, mongotop and Percona's exporter.
+need_monitors() {
+    need_package mongostat mongo-tools
+    export PATH=$PATH:$PWD/bin/tools
+    command -v mongodb_exporter >/dev/null ||
+        GOBIN=$PWD/bin/tools "${GO:-go}" install github.com/percona/mongodb_exporter@v0.47.2
+}
+
 # need_node22 provides Node.js 22.22 or later.
 need_node22() {
     local check='const [major, minor] = process.versions.node.split("."); process.exit(+(major * 100 + +minor < 2222))'

@@ -217,6 +217,7 @@ part_dashboard() {
 # the samples of the README and the manual
 part_manual() {
     need_mongod
+    need_monitors
     bash scripts/drivers.sh install
     make manual
 }
@@ -265,6 +266,13 @@ part_mongotools() {
     need_mongod
     (cd scripts/mongotools && gotest ./...)
     gotest ./cmd/internal/cli -run 'TestLive(Copy|Import)'
+}
+
+# mongostat, mongotop and Percona's exporter on three nodes, and on MongoDB as the control
+part_monitors() {
+    need_mongod
+    need_monitors
+    (cd scripts/drivers && IDB_TEST_SERVERS=replica-set,mongos,mongodb gotest -run '^TestMonitors$' .)
 }
 
 # random areas by index, by brute force and on MongoDB

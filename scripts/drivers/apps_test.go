@@ -45,6 +45,7 @@ func deploy(t *testing.T, server string) *deployment {
 	run(t, "cert", "cluster", "n1", "n2", "n3", "--dir", dir)
 	d := &deployment{options: "tls=true&tlsCAFile=" + file("ca.pem")}
 	flags := []string{"--tls-ca", file("ca.pem"), "--tls-cert", file("{id}.pem"), "--tls-key", file("{id}.key")}
+	flags = append(flags, "--mongo-scram-sha1", "on") // as on MongoDB; drivers use it only if they are told to
 	if server != "mongos" {
 		d.options += "&replicaSet=" + replicaSet
 		flags = append(flags, "--mongo-replica-set", replicaSet)
