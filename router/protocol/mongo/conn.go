@@ -30,6 +30,7 @@ type conn struct {
 	readEnd time.Time // the time limit of reads; zero: there is none
 
 	login       *auth.Login   // in progress; nil: none
+	proved      bool          // login has had its last step
 	awaitsToken bool          // the first step of MONGODB-OIDC is done
 	who         auth.Identity // who has logged in; empty: nobody
 	app         string        // the name that the client's program has; empty: it told none
@@ -319,7 +320,7 @@ func (c *conn) answer(m *message, bad error, size int) (more bool, err error) {
 		r.end()
 	}
 	setLength(r.b)
-	c.s.counters.count(name, size, len(r.b))
+	c.s.counters.count(name, m, size, len(r.b))
 	if c.s.o.Observe != nil {
 		c.s.o.Observe(Observation{Command: name, Code: code, Took: time.Since(start), BytesIn: size, BytesOut: len(r.b)})
 	}
