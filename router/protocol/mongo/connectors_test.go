@@ -86,10 +86,13 @@ func TestSplitLargeEvent(t *testing.T) {
 		n.Router.Opts.MaxDocument = api.MaxDocumentBytes
 	}
 	_, nodes := serveCluster(t, c, Options{})
+	for _, k := range nodes { // a connection must send its first command within firstTime
+		_ = k.conn.SetDeadline(now().Add(10 * patience))
+		k.ask(`{"ping":1,"$db":"d"}`)
+	}
 	const images = `"fullDocument":"required","fullDocumentBeforeChange":"required"`
 	const split = `,{"$changeStreamSplitLargeEvent":{}}`
 	watch := func(node int, options, stages string, n int) (*streamReader, string) {
-		_ = nodes[node].conn.SetDeadline(now().Add(6 * patience))
 		s := &streamReader{talker: nodes[node]}
 		if failed := s.run(streamCommand(options, stages)); failed != "" {
 			return s, failed
