@@ -18,6 +18,8 @@ const (
 	maxFrames = 1 << 18
 	// keptFrames is the largest stack that is kept for another search.
 	keptFrames = 1 << 10
+	// charsPerStep is how many characters a repetition passes in one step.
+	charsPerStep = 4
 )
 
 // frame is an alternative that is still to be tried, or the former value of a register.
@@ -39,6 +41,7 @@ type machine struct {
 	steps     int // left; negative: the search has failed
 	registers []int
 	stack     []frame
+	scans     []scanned // by instruction.register of an opScan
 }
 
 var machines = sync.Pool{New: func() any { return new(machine) }}
@@ -51,6 +54,10 @@ func (p *Program) Find(text string, from, steps int) (offsets []int, err error) 
 	m.registers = slices.Grow(m.registers[:0], p.registers)[:p.registers]
 	for i := range m.registers {
 		m.registers[i] = -1
+	}
+	m.scans = slices.Grow(m.scans[:0], p.scans)[:p.scans]
+	for i := range m.scans {
+		m.scans[i] = scanned{from: -1, to: -1}
 	}
 	if m.search(p.first) {
 		offsets = slices.Clone(m.registers[:2*p.groups])
@@ -135,6 +142,11 @@ func (m *machine) execute(in *instruction, pos int) (*instruction, int) {
 		pos, ok = m.literal(in.text, pos, in.backward)
 	case opGreedy, opPossess, opLazy:
 		pos, ok = m.repeat(in, pos)
+	case opScan:
+		if end, found := m.scan(in, pos); found {
+			return matched, end
+		}
+		ok = false
 	case opGrapheme:
 		pos, ok = m.grapheme(pos, in.backward)
 	case opAnchor:
@@ -265,7 +277,6 @@ func (m *machine) repeat(in *instruction, pos int) (end int, ok bool) {
 		}
 		pos += size
 	}
-	const charsPerStep = 4
 	m.steps -= count / charsPerStep
 	switch {
 	case count < in.min:

@@ -62,6 +62,9 @@ func TestSameMatchesAsLibrary(t *testing.T) {
 	rounds := testutil.Rounds(20_000, 1_500)
 	for range rounds {
 		pattern := randomPattern(r, 2) + "(?<1>)?(?<2>)?"
+		if r.IntN(2) == 0 { // without references, repetitions remember their outcomes
+			pattern = strings.NewReplacer(`\k<1>`, "[ab]", "(?(1)", "(?(?=b)").Replace(pattern)
+		}
 		library, err := regexp2.Compile(pattern)
 		if err != nil {
 			t.Fatalf("%s: %v", pattern, err)
@@ -110,6 +113,11 @@ func TestLimits(t *testing.T) {
 		{`(?<=c[^\n]*)d`, long + "d", 3 * len(long), false},
 		{`(?=[^\n]{50}c)`, long, 16 * len(long), false},
 		{`(?<!c)(?:` + strings.Repeat(`[Cc][Dd]|[Ee][Ff]|`, 100) + `g)`, long, 1000, false},
+		{`(?=[^\n]*c)(?=[^\n]*a)`, long, 8 * len(long), false},
+		{`(?=[^\n]*(c|d))(?=[^\n]*e)`, long + "c", 24 * len(long), false},
+		{`(?=[^\n]*?c)(?![^\n]+c)[^\n]*e`, long + "c", 24 * len(long), false},
+		{`[ab]+(?=@)`, long, 8 * len(long), false},
+		{`(?<!c)a[^\n]*b[^\n]*c`, long, 16 * len(long), false},
 		{`cd(?=e)`, long, 10, false},
 		{`\X`, "a" + strings.Repeat("\u0301", 1000), 10_000, false},
 	} {

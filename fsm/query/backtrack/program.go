@@ -15,6 +15,7 @@ type Program struct {
 	first     *instruction
 	groups    int // with the whole match
 	registers int // two for each group, then those of captures in progress and of loops
+	scans     int // instructions with opScan
 }
 
 type opcode uint8
@@ -26,6 +27,7 @@ const (
 	opGreedy                  // from min to max characters of a class, as many as possible
 	opPossess                 // opGreedy that gives none back
 	opLazy                    // opGreedy that takes as few as possible
+	opScan                    // an unbounded repetition of a class that remembers its outcome (scan.go)
 	opGrapheme                // one extended grapheme cluster
 	opAnchor                  // a position, named by anchor
 	opEither                  // next, and after a failure other
@@ -44,7 +46,8 @@ const (
 type instruction struct {
 	op                opcode
 	backward          bool // in a lookbehind
-	lazy              bool // of opLoop
+	lazy              bool // of opLoop and opScan
+	possessive        bool // of opScan
 	caseless          bool // of opReference
 	anchor            syntax.NodeType
 	next, other, body *instruction
@@ -85,7 +88,7 @@ func (in *instruction) withExcluded() *instruction {
 	case in.op == opText:
 		in.excluded = allBytes
 		in.excluded[in.text[0]/64] &^= 1 << (in.text[0] % 64)
-	case in.op == opGreedy, in.op == opPossess, in.op == opLazy:
+	case in.op == opGreedy, in.op == opPossess, in.op == opLazy, in.op == opScan:
 		in.excluded = byteSet{^in.class.ascii[0], ^in.class.ascii[1]}
 		if in.min == 0 {
 			in.excluded = in.excluded.intersect(in.next.excluded)
@@ -137,17 +140,20 @@ func Compile(pattern string) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := compiler{registers: 2 * tree.Captop}
+	c := compiler{registers: 2 * tree.Captop, readsGroups: readsGroups(tree.Root)}
 	first := c.compile(tree.Root.Children[0], matched) // the root is group 0
 	if c.err != nil {
 		return nil, c.err
 	}
-	return &Program{first: first, groups: tree.Captop, registers: c.registers}, nil
+	return &Program{first: first, groups: tree.Captop, registers: c.registers, scans: c.scans}, nil
 }
 
 type compiler struct {
-	registers int
-	err       error
+	registers   int
+	scans       int
+	readsGroups bool // the pattern has a backreference or a condition on a group
+	inLoop      bool // the node is in a repeated group of the innermost atomic group or lookaround
+	err         error
 }
 
 func (c *compiler) allocate(registers int) int {
@@ -199,17 +205,17 @@ func (c *compiler) compile(n *syntax.RegexNode, next *instruction) *instruction 
 		in = &instruction{op: opOpen, register: in.register, next: c.compile(n.Children[0], in.withExcluded())}
 	case syntax.NtLoop, syntax.NtLazyloop:
 		in.op, in.lazy, in.min, in.max, in.register = opLoop, n.T == syntax.NtLazyloop, n.M, n.N, c.allocate(2)
-		in.other = &instruction{op: opIterate, register: in.register, next: c.compile(n.Children[0], in)}
+		in.other = &instruction{op: opIterate, register: in.register, next: c.compileIn(n.Children[0], in, true)}
 		in.other.withExcluded()
 		in = &instruction{op: opEnter, register: in.register, next: in.withExcluded()}
 	case syntax.NtAtomic:
-		in.op, in.body = opAtomic, c.compile(n.Children[0], matched)
+		in.op, in.body = opAtomic, c.compileIn(n.Children[0], matched, false)
 	case syntax.NtPosLook:
-		in.op, in.body, in.other = opIfLook, c.compile(n.Children[0], matched), failed
+		in.op, in.body, in.other = opIfLook, c.compileIn(n.Children[0], matched, false), failed
 	case syntax.NtNegLook:
-		in.op, in.body, in.next, in.other = opIfLook, c.compile(n.Children[0], matched), failed, next
+		in.op, in.body, in.next, in.other = opIfLook, c.compileIn(n.Children[0], matched, false), failed, next
 	case syntax.NtExprCond:
-		in.op, in.body = opIfLook, c.compile(n.Children[0], matched)
+		in.op, in.body = opIfLook, c.compileIn(n.Children[0], matched, false)
 		in.next, in.other = c.branches(n.Children[1:], next)
 	case syntax.NtBackRefCond:
 		in.op, in.group = opIfGroup, n.M
@@ -217,7 +223,17 @@ func (c *compiler) compile(n *syntax.RegexNode, next *instruction) *instruction 
 	default:
 		c.err = fmt.Errorf("it has an unsupported construct (%d)", n.T)
 	}
+	c.useScan(in)
 	return in.withExcluded()
+}
+
+// compileIn compiles the body of a loop, or of an atomic group or a lookaround.
+func (c *compiler) compileIn(n *syntax.RegexNode, next *instruction, isLoop bool) *instruction {
+	outer := c.inLoop
+	c.inLoop = isLoop
+	first := c.compile(n, next)
+	c.inLoop = outer
+	return first
 }
 
 // branches compiles those of a conditional group. The second is optional.
