@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
 )
@@ -586,7 +587,7 @@ func (c *CreateIndex) fields(f *codec) {
 
 func (c *CreateIndex) traits() traits {
 	level := levelIf(c.Spec.Version >= index.Version2 || c.Definition != nil || c.Replace, Level4)
-	if (c.Spec.IsSearch() || index.HasTimes(&c.Spec)) && c.Spec.Version >= index.Version3 {
+	if (c.Spec.IsSearch() || index.HasTimes(&c.Spec)) && c.Spec.Version >= index.Version3 || collation.IsTailored(c.Spec.Collation) {
 		level = Level5
 	}
 	return traits{

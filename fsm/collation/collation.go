@@ -11,7 +11,6 @@ package collation
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 	"sync"
 
@@ -26,29 +25,35 @@ import (
 type Order struct {
 	tag language.Tag // of the language and the options
 	options
+	tailoring
 	pool sync.Pool // of *state, which one goroutine uses at a time
 }
 
 // options are those for which the versions of keys differ (version.go).
 type options struct{ numeric, shifted, identical, version1 bool }
 
-func newOrder(tag language.Tag, opts options) *Order {
-	o := &Order{tag: tag, options: opts}
+func newOrder(tag language.Tag, opts options, more tailoring) *Order {
+	o := &Order{tag: tag, options: opts, tailoring: more}
 	o.pool.New = func() any {
 		t := tag
 		if opts.numeric && opts.shifted && !opts.version1 {
 			t, _ = t.SetTypeForKey("kn", "false") // see withCounts
 		}
-		return &state{options: opts, by: collate.New(t, collate.OptionsFromTag(t))}
+		s := &state{options: opts, tailoring: more, by: collate.New(t, collate.OptionsFromTag(t))}
+		s.prepareCases(t)
+		return s
 	}
 	return o
 }
 
 type state struct {
 	options
+	tailoring
 	key []byte
 	by  *collate.Collator
-	buf collate.Buffer
+	// tertiary has strength 3, from which the case of letters follows. It is nil unless the tailoring needs it.
+	tertiary *collate.Collator
+	buf      collate.Buffer
 }
 
 // Error is what is wrong with a collation.
@@ -84,6 +89,7 @@ func New(raw doc.Raw) (*Order, error) {
 	}
 	locale, strength := "", 3
 	caseLevel, numeric, shifted := false, false, false
+	backwards, spacesOnly, caseFirst := false, false, caseOff
 	for it := raw.Iter(); it.Next(); {
 		option, v := string(it.Key()), it.Value()
 		bad := func(format string, args ...any) (*Order, error) {
@@ -114,20 +120,20 @@ func New(raw doc.Raw) (*Order, error) {
 		case "normalization": // always done
 			ok = isBool
 		case "backwards":
-			if ok = isBool; on {
-				return bad("the collation's option backwards is not supported")
-			}
+			backwards, ok = on, isBool
 		case "caseFirst":
-			if ok = isText; text != "off" && ok {
-				return bad("the collation's option caseFirst is not supported")
+			caseFirst, ok = text, isText
+			if ok && text != caseOff && text != caseUpper && text != caseLower {
+				return bad("expected upper, lower or off, not %q", short(text))
 			}
 		case "alternate":
 			if shifted, ok = text == "shifted", isText; ok && !shifted && text != "non-ignorable" {
 				return bad("expected non-ignorable or shifted, not %q", short(text))
 			}
 		case "maxVariable":
-			if ok = isText; ok && text != "punct" {
-				return bad("of the collation's option maxVariable only punct is supported")
+			spacesOnly, ok = text == "space", isText
+			if ok && !spacesOnly && text != "punct" {
+				return bad("expected punct or space, not %q", short(text))
 			}
 		case "version":
 			ok = isText
@@ -144,12 +150,23 @@ func New(raw doc.Raw) (*Order, error) {
 	if locale == "simple" {
 		return nil, nil
 	}
-	tag, err := language.Parse(locale)
-	if base, _ := tag.Base(); err != nil || !slices.ContainsFunc(collate.Supported(), func(t language.Tag) bool { b, _ := t.Base(); return b == base }) {
+	tag, isVariant, known := parseLocale(locale)
+	switch {
+	case !known:
 		return nil, &Error{"locale", badValue, fmt.Sprintf("%q is no locale whose order is known", short(locale))}
+	case backwards && strength == 1:
+		return nil, &Error{"backwards", badValue, "backwards needs a strength of 2 or more"}
+	case caseFirst != caseOff && strength < 3 && !caseLevel:
+		return nil, &Error{"caseFirst", badValue, "caseFirst needs caseLevel, or a strength of 3 or more"}
 	}
-	if caseLevel && strength == 1 {
-		return nil, &Error{"caseLevel", badValue, "the collation's option caseLevel is not supported with strength 1"}
+	more := tailoring{
+		caseFirst: caseFirst, caseOnly: caseLevel && strength == 1, backwards: backwards, variant: isVariant,
+		skipsSpaces: shifted && spacesOnly, placesSpaces: shifted && spacesOnly && strength >= 4,
+		namesSpaces: spacesOnly,
+	}
+	shifted = shifted && !spacesOnly
+	if backwards {
+		tag, _ = tag.SetTypeForKey("kb", "true") // the loop below reports a tag that takes no keys
 	}
 	if caseLevel && strength == 2 {
 		strength = 3
@@ -159,11 +176,12 @@ func New(raw doc.Raw) (*Order, error) {
 		{"kn", strconv.FormatBool(numeric)},
 		{"ka", map[bool]string{true: "shifted", false: "noignore"}[shifted]},
 	} {
+		var err error
 		if tag, err = tag.SetTypeForKey(o[0], o[1]); err != nil {
 			return nil, &Error{"", badValue, err.Error()}
 		}
 	}
-	return newOrder(tag, options{numeric: numeric, shifted: shifted, identical: strength == 5}), nil
+	return newOrder(tag, options{numeric: numeric, shifted: shifted, identical: strength == 5}, more), nil
 }
 
 func short(s string) string {
@@ -178,7 +196,7 @@ func (o *Order) Same(p *Order) bool {
 	if o == nil || p == nil {
 		return o == p
 	}
-	return o.tag.String() == p.tag.String() && o.options == p.options
+	return o.tag.String() == p.tag.String() && o.options == p.options && o.sameTailoring(p)
 }
 
 // HasText says whether a value may have strings, which compare by the order.
@@ -224,15 +242,27 @@ func (s *state) append(dst []byte, v doc.Raw) []byte {
 
 func (s *state) text(dst, text []byte) []byte {
 	s.buf.Reset()
+	compared := text
+	if s.skipsSpaces {
+		compared = withoutSpaces(text)
+	}
+	if s.numeric && s.shifted && !s.version1 {
+		compared = withCounts(compared)
+	}
+	key := s.by.Key(&s.buf, compared)
+	if s.tertiary != nil {
+		key = s.withCases(key, compared)
+	}
 	switch {
-	case s.version1 || !s.numeric && !s.identical:
-		return doc.AppendText(dst, s.by.Key(&s.buf, text))
-	case !s.numeric:
-		s.key = append(s.key[:0], s.by.Key(&s.buf, text)...)
-	case s.shifted:
-		s.key = append(s.key[:0], s.by.Key(&s.buf, withCounts(text))...)
+	case s.version1 || !s.numeric && !s.identical && !s.placesSpaces:
+		return doc.AppendText(dst, key)
+	case s.numeric && !s.shifted:
+		s.key = appendWithZeros(s.key[:0], key)
 	default:
-		s.key = appendWithZeros(s.key[:0], s.by.Key(&s.buf, text))
+		s.key = append(s.key[:0], key...)
+	}
+	if s.placesSpaces {
+		s.key = appendSpaces(s.key, text)
 	}
 	if s.identical {
 		s.key = appendIdentical(s.key, text)

@@ -47,6 +47,9 @@ func TestNew(t *testing.T) {
 	for json, want := range map[string]string{
 		`{}`: "", `{"locale":"simple"}`: "", `{"strength":1}`: "collation: a collation needs a locale",
 		`{"locale":"en","strength":7}`: "collation.strength: the strength is from 1 to 5, not 7", `{"locale":"en","x":7}`: "collation.x: a collation has no such option",
+		`{"locale":"en@collation=phonebook"}`: "is no locale", `{"locale":"de@collation="}`: "is no locale",
+		`{"locale":"en","strength":1,"backwards":true}`: "backwards needs", `{"locale":"en","strength":2,"caseFirst":"upper"}`: "caseFirst needs",
+		`{"locale":"simple","strength":1,"backwards":true}`: "",
 		`{"locale":""}`: `collation.locale: "" is no locale whose order is known`,
 	} {
 		order, err := New(raw(t, json))
@@ -64,17 +67,25 @@ func TestNew(t *testing.T) {
 // TestOrder has the order of MongoDB 8.3. Strings in one group are equal.
 func TestOrder(t *testing.T) {
 	for of, want := range map[string]string{
-		`{"locale":"en","numericOrdering":true}`:                       "0=00 0.5 0a 1 v v0=v00 v0.0.1 v0.9=v00.09 v0.10 v0a v1.0 v1.0.1 v1.1.0 v9 v10.0 v100 va",
-		`{"locale":"en","numericOrdering":true,"alternate":"shifted"}`: "a0 a0-1 a0b a1=a-01 a1.2 a9 a10 a12 a100 ab",
-		`{"locale":"en","strength":5}`:                                 "a a\x01 A e\u0301=é",
-		`{"locale":"en","strength":5,"numericOrdering":true}`:          "0.5 01 1 2",
+		`{"locale":"en","numericOrdering":true}`:                            "0=00 0.5 0a 1 v v0=v00 v0.0.1 v0.9=v00.09 v0.10 v0a v1.0 v1.0.1 v1.1.0 v9 v10.0 v100 va",
+		`{"locale":"en","numericOrdering":true,"alternate":"shifted"}`:      "a0 a0-1 a0b a1=a-01 a1.2 a9 a10 a12 a100 ab",
+		`{"locale":"en","caseFirst":"upper"}`:                               "A a Á á AB Ab aB ab B b",
+		`{"locale":"sv","caseFirst":"upper"}`:                               "Z z Å å Ä ä",
+		`{"locale":"en","caseFirst":"lower"}`:                               "a ª A b B",
+		`{"locale":"en","strength":1,"caseLevel":true}`:                     "a=á A=Á o=ø O=Ø ss=ß SS",
+		`{"locale":"en","strength":1,"caseLevel":true,"caseFirst":"upper"}`: "A=Á a=á Ab ab",
+		`{"locale":"fr","backwards":true}`:                                  "cote côte coté côté",
+		`{"locale":"de@collation=phonebook"}`:                               "ad ae ä af",
+		`{"locale":"en","alternate":"shifted","maxVariable":"space"}`:       "a\u00a0b a-b a\tb=ab",
+		`{"locale":"en","strength":5}`:                                      "a a\x01 A e\u0301=é",
+		`{"locale":"en","strength":5,"numericOrdering":true}`:               "0.5 01 1 2",
 	} {
 		order, err := New(raw(t, of))
 		if err != nil {
 			t.Fatal(err)
 		}
 		var last doc.Raw
-		for group := range strings.FieldsSeq(want) {
+		for group := range strings.SplitSeq(want, " ") {
 			for i, text := range strings.Split(group, "=") {
 				key := doc.Raw(order.Append(nil, doc.AppendString(nil, text)))
 				if c := doc.CompareOrdered(key, last); last != nil && (c < 0 || (c == 0) != (i > 0)) {

@@ -23,7 +23,7 @@ func (o *Order) Version1() *Order {
 	if o == nil || !o.numeric && !o.identical {
 		return o
 	}
-	return newOrder(o.tag, options{o.numeric, o.shifted, o.identical, true})
+	return newOrder(o.tag, options{o.numeric, o.shifted, o.identical, true}, o.tailoring)
 }
 
 // Outdated reports whether the order's keys differ from the current ones.
@@ -35,7 +35,7 @@ func (o *Order) Serves(query *Order) bool {
 	if o == nil || query == nil {
 		return o == query
 	}
-	return o.tag.String() == query.tag.String() && o.identical == query.identical && !(o.version1 && o.numeric && o.shifted)
+	return o.tag.String() == query.tag.String() && o.sameTailoring(query) && o.identical == query.identical && !(o.version1 && o.numeric && o.shifted)
 }
 
 // Downgrade converts the current key of a string to that of an Outdated order.

@@ -58,7 +58,7 @@ func TestCollation(t *testing.T) {
 		`{"strength":2}`:                    "collation: a collation needs a locale",
 		`{"locale":"tlh"}`:                  `collation.locale: "tlh" is no locale`,
 		`{"locale":"en","strength":6}`:      "collation.strength: the strength is from 1 to 5, not 6",
-		`{"locale":"en","backwards":true}`:  "collation.backwards: the collation's option backwards is not supported",
+		`{"locale":"en","caseFirst":"up"}`:  "collation.caseFirst: expected upper, lower or off",
 		`{"locale":"en","caseFirst":"off"}`: "",
 		`{"locale":"en","x":1}`:             "collation.x: a collation has no such option",
 	} {

@@ -168,6 +168,9 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 		if e := CheckView(name, &c.SetView.View); e != nil {
 			return nil, e
 		}
+		if collation.IsTailored(req.View.Collation) && v.Level < placement.Level5 {
+			return nil, needsLevel5(name + ": a view with this collation")
+		}
 	case api.AlterDropView:
 		c.SetView = &placement.SetView{Request: id, View: api.View{Name: name}}
 	default:

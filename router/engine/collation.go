@@ -27,6 +27,8 @@ func checkCollationPolicy(_ context.Context, s *Session, v *placement.View, name
 		return api.Refuse(api.CodeBadPolicy, "%s: %v", name, err)
 	case old != nil && !bytes.Equal(old, body):
 		return api.Refuse(api.CodeCollectionExists, "collection %s exists with another default collation, which cannot be changed (copy it to a new collection)", name)
+	case collation.IsTailored(body) && v.Level < placement.Level5:
+		return needsLevel5(name + ": this default collation")
 	case order == nil:
 		return api.Refuse(api.CodeBadPolicy, "%s: a default collation needs a locale other than simple (omit it to compare strings by their bytes)", name)
 	case exists && (c.Policy(api.PolicyStreams) != nil || c.Policy(api.PolicyKeyVault) != nil):
