@@ -16,6 +16,8 @@ const (
 	MaxKeyBytes = 1024
 	// MaxKeys is how many keys a document has at most.
 	MaxKeys = 1000
+	// MaxValues takes its place for the values that a unique index compares.
+	MaxValues = 100_000
 	// MaxValuesBytes is how long the uncut keys of a document are at most, all together: a long value is in each
 	// combination with an array's. Keys that are cut never come near it.
 	MaxValuesBytes = 64 << 20
@@ -42,6 +44,8 @@ type Index struct {
 	// exact: the keys are those that a unique index compares. Otherwise a document may have more, so
 	// that queries find it.
 	exact bool
+	// maxKeys is MaxKeys, or MaxValues.
+	maxKeys int
 }
 
 // New reads a definition. An error says, for people, why there can be no such index.
@@ -55,7 +59,7 @@ func New(spec *api.IndexSpec) (*Index, error) {
 	case len(spec.Fields) == 1 && spec.Fields[0].Path == doc.FieldID && spec.Kind == Ordered && (spec.Version < Version2 || len(spec.Collation) == 0):
 		return nil, CheckPath(doc.FieldID)
 	}
-	x := &Index{spec: *spec, share: MaxKeyBytes / len(spec.Fields)}
+	x := &Index{spec: *spec, share: MaxKeyBytes / len(spec.Fields), maxKeys: MaxKeys}
 	if err := x.readKind(); err != nil {
 		return nil, err
 	}
@@ -246,23 +250,23 @@ func (x *Index) arrayKeys(k *Keys, body doc.Raw) {
 		sorted := 0 // so many of the values are in order, each once
 		x.fields[i].each(body, func(v doc.Raw) {
 			there = there || v != nil
-			if len(values[i]) > 2*MaxKeys {
+			if len(values[i]) > 2*x.maxKeys {
 				return // the traits are those of the values up to here, in every build
 			}
 			key := x.appendField(nil, i, v, &k.Traits)
-			if sorted < 2*MaxKeys {
+			if sorted < 2*x.maxKeys {
 				if _, again := slices.BinarySearchFunc(values[i][:sorted], key, bytes.Compare); again {
 					return
 				}
 			}
-			if values[i] = append(values[i], key); len(values[i]) == 2*MaxKeys {
+			if values[i] = append(values[i], key); len(values[i]) == 2*x.maxKeys {
 				values[i] = distinct(values[i])
 				sorted = len(values[i])
 			}
 		})
 		values[i] = distinct(values[i])
-		combinations *= min(len(values[i]), MaxKeys+1)
-		if combinations > MaxKeys {
+		combinations *= min(len(values[i]), x.maxKeys+1)
+		if combinations > x.maxKeys {
 			k.Traits |= Wild
 			k.list = append(k.list, Any)
 			return

@@ -181,10 +181,10 @@ func appendHash(dst, key []byte) []byte {
 }
 
 // Values are what a document holds of a unique index: its keys, none of them cut. ok is false
-// if it has more than MaxKeys or MaxValuesBytes.
+// if it has more than MaxValues or MaxValuesBytes.
 func (x *Index) Values(k *Keys, id string, body doc.Raw) (ok bool) {
 	whole := *x
-	whole.share, whole.exact = math.MaxInt, true
+	whole.share, whole.exact, whole.maxKeys = math.MaxInt, true, MaxValues
 	whole.keysOf(k, id, body)
 	return k.Traits&Wild == 0
 }

@@ -49,7 +49,7 @@ func (x *Index) pathKeys(k *Keys, v doc.Raw, names []string) (fits bool) {
 		start := len(k.buf)
 		k.buf = x.appendField(k.buf, 0, v, &k.Traits)
 		k.list = append(k.list, slices.Clip(k.buf[start:]))
-		return len(k.list) <= MaxKeys && len(k.buf) <= MaxValuesBytes
+		return len(k.list) <= x.maxKeys && len(k.buf) <= MaxValuesBytes
 	}
 	if v.Kind() != doc.KindMap {
 		return x.pathKeys(k, nil, nil)
@@ -203,7 +203,7 @@ func (e *expansion) add(u *union, tuples []tuple) {
 		}
 		u.place[key] = len(u.tuples)
 		u.tuples, u.size = append(u.tuples, t), u.size+len(key)
-		e.overflow = len(u.tuples) > MaxKeys || u.size > MaxValuesBytes
+		e.overflow = len(u.tuples) > e.maxKeys || u.size > MaxValuesBytes
 	}
 }
 
@@ -212,7 +212,7 @@ func (e *expansion) product(a, b []tuple) []tuple {
 	if len(a) > 1 && len(b) > 1 {
 		e.combined += len(a) * len(b)
 	}
-	if e.overflow = e.overflow || len(a)*len(b) > MaxKeys || e.combined > maxCombined; e.overflow {
+	if e.overflow = e.overflow || len(a)*len(b) > e.maxKeys || e.combined > maxCombined; e.overflow {
 		return nil
 	}
 	out, size := make([]tuple, 0, len(a)*len(b)), 0

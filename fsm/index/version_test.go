@@ -21,7 +21,7 @@ func with(s *api.IndexSpec, change func(*api.IndexSpec)) *api.IndexSpec {
 // those differ.
 func TestVersion2Keys(t *testing.T) {
 	var pairs []string
-	for i := range MaxKeys + 1 {
+	for i := range MaxValues + 1 {
 		pairs = append(pairs, fmt.Sprintf(`{"a":%d}`, i))
 	}
 	for _, c := range []struct {

@@ -104,10 +104,10 @@ func TestGlobalEntries(t *testing.T) {
 	for i := range many {
 		many[i] = i
 	}
-	if no := set.Check("x", raw(t, doc.D{"a": many})); no != fmt.Sprintf("the document has more than %d values in the global index x", index.MaxKeys) {
+	if no := set.Check("x", raw(t, doc.D{"a": many}), placement.LatestLevel); no != fmt.Sprintf("the document has more than %d values in the global index x", index.MaxKeys) {
 		t.Errorf("too many values: %q", no)
 	}
-	if no := set.Check("x", raw(t, doc.D{"a": many[1:]})); no != "" {
+	if no := set.Check("x", raw(t, doc.D{"a": many[1:]}), placement.LatestLevel); no != "" {
 		t.Error(no)
 	}
 }

@@ -220,17 +220,38 @@ func (s *Set) Values(id string, body doc.Raw) []Held {
 	return held
 }
 
-// Check says why a document cannot be in a unique index; empty: it can.
-func (s *Set) Check(id string, body doc.Raw) string {
+// A document's entries are written and deleted in one transaction, so their size is bounded. An entry takes about
+// entryBytes and the document's ID.
+const (
+	entryBytes      = 96
+	maxEntriesBytes = index.MaxValues * (entryBytes + 64)
+)
+
+// Check says why a document cannot be in a unique index; empty: it can. Below Level5 an index takes index.MaxKeys
+// values of a document, because older nodes would not release more.
+func (s *Set) Check(id string, body doc.Raw, level placement.Level) string {
+	most := index.MaxKeys
+	if level >= placement.Level5 {
+		most = index.MaxValues
+	}
 	var keys index.Keys
+	large := 0 // values in the indexes that have more than index.MaxKeys
 	for _, x := range s.indexes {
 		if !x.Spec.Unique {
 			if _, ok := x.Keys().Entries(id, body); !ok {
 				return fmt.Sprintf("the document has more than %d values in the global index %s", index.MaxKeys, x.Spec.Name)
 			}
-		} else if !x.Keys().Values(&keys, id, body) {
-			return fmt.Sprintf("the document has more than %d values, or more than %d MiB of them, in the unique index %s", index.MaxKeys, index.MaxValuesBytes>>20, x.Spec.Name)
+			continue
 		}
+		if !x.Keys().Values(&keys, id, body) || len(keys.List()) > most {
+			return fmt.Sprintf("the document has more than %d values, or more than %d MiB of them, in the unique index %s", most, index.MaxValuesBytes>>20, x.Spec.Name)
+		}
+		if len(keys.List()) > index.MaxKeys {
+			large += len(keys.List())
+		}
+	}
+	if fitting := min(index.MaxValues, maxEntriesBytes/(entryBytes+len(id))); large > fitting {
+		return fmt.Sprintf("the document has more than %d values in its unique indexes", fitting)
 	}
 	return ""
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -155,18 +156,55 @@ func TestLongCombinations(t *testing.T) {
 	for i := range tags {
 		tags[i] = i
 	}
-	if no := set.Check("x", raw(t, doc.D{"text": strings.Repeat("x", 10_000), "tags": tags})); no != "" {
+	if no := set.Check("x", raw(t, doc.D{"text": strings.Repeat("x", 10_000), "tags": tags}), placement.LatestLevel); no != "" {
 		t.Error(no)
 	}
 	long := raw(t, doc.D{"text": strings.Repeat("x", 300_000), "tags": tags})
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	no := set.Check("x", long)
+	no := set.Check("x", long, placement.LatestLevel)
 	runtime.ReadMemStats(&after)
 	if used := after.TotalAlloc - before.TotalAlloc; used > 64<<20 || no == "" {
 		t.Errorf("%d MiB for a document of %d bytes: %q", used>>20, len(long), no)
 	}
-	if no := set.Check("x", raw(t, doc.D{"text": strings.Repeat("x", 15<<20)})); no != "" {
+	if no := set.Check("x", raw(t, doc.D{"text": strings.Repeat("x", 15<<20)}), placement.LatestLevel); no != "" {
 		t.Error(no)
+	}
+}
+
+func TestValuesOfLargeArrays(t *testing.T) {
+	array := func(n int) []any {
+		all := make([]any, n)
+		for i := range all {
+			all[i] = i
+		}
+		return all
+	}
+	for _, version := range []uint32{index.Version1, index.Version2} {
+		c := &placement.Collection{ID: 1}
+		for i, path := range []string{"a", "b"} {
+			spec := api.IndexSpec{Name: path, Unique: true, Version: version, Fields: []api.IndexField{{Path: path}}}
+			c.Indexes = append(c.Indexes, placement.IndexOf(&api.IndexInfo{ID: uint32(i + 1), Spec: spec}))
+		}
+		set := SetOf(c)
+		for _, sizes := range []struct {
+			a, b  int
+			level placement.Level
+			fits  bool
+		}{
+			{index.MaxKeys, index.MaxKeys, placement.Level4, true},
+			{index.MaxKeys + 1, 1, placement.Level4, false},
+			{index.MaxValues, index.MaxKeys, placement.Level5, true},
+			{index.MaxValues + 1, 1, placement.Level5, false},
+			{index.MaxValues, index.MaxKeys + 1, placement.Level5, false},
+		} {
+			body := raw(t, doc.D{"a": array(sizes.a), "b": array(sizes.b)})
+			if why := set.Check("x", body, sizes.level); (why == "") != sizes.fits {
+				t.Errorf("version %d, %+v: %q", version, sizes, why)
+			}
+			if sizes.fits && len(set.Values("x", body)) != sizes.a+sizes.b {
+				t.Errorf("version %d, %+v: values are missing", version, sizes)
+			}
+		}
 	}
 }

@@ -11,6 +11,9 @@ import (
 	"github.com/impossibledb/idb/router/engine/auth"
 )
 
+// maxCheckedValues is how many unique values of a document a write in a transaction checks. The commit checks more.
+const maxCheckedValues = 2000
+
 // UniqueValues returns the unique values that documents would hold, and the documents that hold them now.
 // It needs the permission to write the documents, and reveals no more than the error of that write.
 func (s *Session) UniqueValues(ctx context.Context, req *api.UniqueValuesRequest) (*api.UniqueValuesReply, *api.Error) {
@@ -42,7 +45,11 @@ func (e *Engine) uniqueValues(ctx context.Context, caller *auth.Principal, req *
 		if err := e.CheckItem(ctx, v, c.Name, &item); err != nil {
 			return nil, err
 		}
-		for _, h := range set.Values(d.ID, d.Body) {
+		values := set.Values(d.ID, d.Body)
+		if len(values) > maxCheckedValues {
+			continue
+		}
+		for _, h := range values {
 			if !set.Takes(&h) || set.Take(&h) != api.OpInsert {
 				continue // the index is not enforced yet, or not unique
 			}

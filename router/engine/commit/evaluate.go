@@ -328,7 +328,7 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 	if len(d.takes) > 0 {
 		d.values = d.rules.Redact(next.Body)
 	}
-	if why := d.set.Check(d.id(), next.Body); why != "" {
+	if why := d.set.Check(d.id(), next.Body, t.r.Opts.Placement.View().Level); why != "" {
 		d.rejection = api.Refuse(api.CodeTooManyItems, "%s: %s", s, why)
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/fsm/update"
@@ -31,6 +32,9 @@ type uniqueEntry struct {
 // documents, so the deletions come first.
 func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 	t.entries = map[string]uniqueEntry{}
+	if t.rejection = rejectLargeArrays(docs); t.rejection != nil {
+		return
+	}
 	for _, d := range docs {
 		// In the next phase of a spread, another attempt would add the entry elsewhere.
 		t.exclusive = t.exclusive || slices.ContainsFunc(d.takes, d.set.IsSpreading)
@@ -41,7 +45,11 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 		}
 	}
 	for _, d := range docs {
-		for _, h := range d.takes {
+		var entry uniqueEntry // describing a constraint reads the document, so its values share that
+		for i, h := range d.takes {
+			if i == 0 || h.Constraint != d.takes[i-1].Constraint {
+				entry = uniqueEntry{d.id(), d.set.Text(h.Constraint, d.values), d.set.Index(h.Constraint)}
+			}
 			t.names[h.In] = d.coll.Name
 			name := entryName(&h)
 			take := TakeOp(d.set, &h, d.id())
@@ -53,7 +61,7 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 				t.rejection = api.Refuse(api.CodeDuplicateValue, "%s: %s is given to %s by the same transaction", d.subject(), d.set.Text(h.Constraint, d.values), router.ShowID(other.id))
 				return
 			}
-			t.entries[name] = uniqueEntry{d.id(), d.set.Text(h.Constraint, d.values), d.set.Index(h.Constraint)}
+			t.entries[name] = entry
 			t.AddEntry(d.view, d.coll, h, take)
 		}
 	}
@@ -67,6 +75,24 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 	if most, _ := t.r.limits(); len(t.entries)+t.items > most {
 		t.rejection = api.Refuse(api.CodeTooManyItems, "the transaction reads and writes %d documents, ranges and unique values, at most %d are allowed (split it)", len(t.entries)+t.items, most)
 	}
+}
+
+// rejectLargeArrays bounds the entries of several documents with large arrays, so that their commit ends in time. A
+// batch is then split.
+func rejectLargeArrays(docs []*evaluatedDoc) *api.Error {
+	large, entries := 0, 0
+	for _, d := range docs {
+		// No document of cluster level 4 counts. During a spread, a value of a global index has two entries.
+		if d.set != nil && max(len(d.gives), len(d.takes)) > d.set.Constraints()*2*index.MaxKeys {
+			large++
+			entries += len(d.gives) + len(d.takes)
+		}
+	}
+	if large < 2 || entries <= index.MaxValues {
+		return nil
+	}
+	const format = "%d documents of the transaction change %d unique values of large arrays, at most %d are allowed (split it)"
+	return api.Refuse(api.CodeTooManyItems, format, large, entries, index.MaxValues)
 }
 
 // TakeOp returns the operation by which a document takes a value.

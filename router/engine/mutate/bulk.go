@@ -64,7 +64,7 @@ func (x *bulkTransaction) add(ctx context.Context, w *evaluatedWrite) bool {
 	}
 	w.hooks = nil // they have passed it
 	old, _, body, rejection, err := w.read(ctx, true)
-	if err != nil || rejection != nil || len(body) > bulkBytes || w.set.Check(w.key.ID, body) != "" {
+	if err != nil || rejection != nil || len(body) > bulkBytes || w.set.Check(w.key.ID, body, w.b.view.Level) != "" {
 		return false
 	}
 	gives, takes := commit.ValueChanges(w.set, w.key.ID, old.Body, body)

@@ -175,7 +175,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	op := w.addDocument(t, base, body)
 	var gives, takes []unique.Held
 	if w.set != nil {
-		if rejection := w.set.Check(w.key.ID, body); rejection != "" {
+		if rejection := w.set.Check(w.key.ID, body, w.b.view.Level); rejection != "" {
 			return w.reject(ctx, t, &still, &fsm.Refused{Code: api.CodeTooManyItems, Detail: rejection})
 		}
 		gives, takes = commit.ValueChanges(w.set, w.key.ID, old.Body, body)

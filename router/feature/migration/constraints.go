@@ -38,7 +38,8 @@ type constraints struct {
 	unique     *unique.Set // nil: the step changes no unique value
 	references []reference.Reference
 	links      map[*reference.Reference][]link
-	copied     []string // see fieldChanges
+	copied     []string        // see fieldChanges
+	level      placement.Level // whose limits unique has
 }
 
 // excessValues says why a document has too many values for a unique or global index, or returns "".
@@ -46,7 +47,7 @@ func (t *trial) excessValues(id string, body doc.Raw) string {
 	if t.unique == nil || body == nil {
 		return ""
 	}
-	return t.unique.Check(id, body)
+	return t.unique.Check(id, body, t.level)
 }
 
 // noteValues adds the unique values of a document to a step's effect.
@@ -222,7 +223,7 @@ func (p *plannedCatalog) describe(v *placement.View, step *api.PlannedStep, tria
 			return e
 		}
 		t.collection.Indexes = []placement.Index{placement.IndexOf(&api.IndexInfo{Spec: *t.index.Spec()})}
-		t.unique = unique.SetOf(t.collection)
+		t.unique, t.level = unique.SetOf(t.collection), v.Level
 		p.indexes = append(p.indexes, t.collection.Indexes...)
 		return nil
 	case api.PolicyExpansion:
@@ -235,7 +236,7 @@ func (p *plannedCatalog) describe(v *placement.View, step *api.PlannedStep, tria
 	}
 	t.collection.Options.Unique, t.collection.Indexes = p.Options.Unique, slices.Clone(p.indexes)
 	if set := unique.SetOf(t.collection); set != nil && (changes.pipeline || set.Touches(changes.written)) {
-		t.unique = set
+		t.unique, t.level = set, v.Level
 	}
 	t.references = slices.Clone(p.references)
 	var later []placement.Index

@@ -47,7 +47,7 @@ const (
 	// Limits of one step.
 	claimDocuments = 200
 	claimBytes     = 1 << 20
-	claimValues    = 5000 // a document has up to index.MaxKeys more
+	claimValues    = 5000 // a document has up to index.MaxValues more
 )
 
 // indexJob is an index that some group has not built. The group steps the build of its local index through
@@ -214,7 +214,7 @@ func (b *uniqueBuild) next(ctx context.Context, set *unique.Set, after string) (
 // valuesOf returns the values of a document, and whether it has any or too many.
 func valuesOf(set *unique.Set, d *api.Document) (held []unique.Held, matters bool) {
 	held = set.Values(d.ID, d.Body)
-	return held, len(held) > 0 || set.Check(d.ID, d.Body) != ""
+	return held, len(held) > 0 || set.Check(d.ID, d.Body, placement.LatestLevel) != ""
 }
 
 var errBusyDocuments = errors.New("others write the documents all the time")
@@ -231,7 +231,7 @@ func (b *uniqueBuild) claim(ctx context.Context, set *unique.Set, docs []claimed
 		var value unique.Held
 		for i := range docs {
 			d := &docs[i]
-			if no := set.Check(d.id, d.body); no != "" {
+			if no := set.Check(d.id, d.body, v.Level); no != "" {
 				return router.ShowID(d.id) + ": " + no, nil
 			}
 			part := t.Part(router.PartitionOf(v, b.c, d.id))
