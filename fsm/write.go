@@ -159,7 +159,7 @@ func checkID(id string, at placement.Level) string {
 // the default.
 func limits(most uint32, at placement.Level) doc.Limits {
 	form := at.Form()
-	lim := doc.Limits{MaxBytes: int(most), MaxDepth: form.MaxDepth(), Form: form}
+	lim := doc.Limits{MaxBytes: int(most), MaxDepth: form.MaxDepth(), Form: form, DollarNames: at >= placement.Level5}
 	if most == 0 {
 		lim.MaxBytes = form.MaxBytes()
 	}

@@ -9,6 +9,7 @@ import (
 func (r *Router) Limits(v *placement.View) doc.Limits {
 	form := v.Level.Form()
 	lim := doc.Limits{MaxBytes: r.Opts.MaxDocument, MaxDepth: form.MaxDepth(), Form: form}
+	lim.DollarNames = v.Level >= placement.Level5
 	if lim.MaxBytes == 0 {
 		lim.MaxBytes = form.MaxBytes()
 	}

@@ -11,6 +11,8 @@ type Limits struct {
 	MaxBytes int // of canonical encoding; 0: Form.MaxBytes
 	MaxDepth int // arrays and maps open at once; the document itself is 1; 0: Form.MaxDepth
 	Form     Form
+	// DollarNames lets CheckBody accept top-level names that begin with "$", except reserved ones. It needs Form2.
+	DollarNames bool
 }
 
 func (l Limits) withDefaults() Limits {
@@ -31,7 +33,7 @@ func (l Limits) withDefaults() Limits {
 func Check(b []byte, lim Limits) error { return checkWhole(b, lim, false) }
 
 // CheckBody is Check for a stored body: a map without the fields that ride
-// beside it (see SplitMeta), and with none whose name begins with "$". In Form1
+// beside it (see SplitMeta), and with none whose name begins with "$" (see Limits.DollarNames). In Form1
 // no name may begin with "_" either.
 func CheckBody(b []byte, lim Limits) error { return checkWhole(b, lim, true) }
 
@@ -148,7 +150,7 @@ func checkValues(b []byte, lim Limits, body bool) (code checkCode, at int, sorte
 			if !validUTF8(key) {
 				return checkUTF8, i, sorted
 			}
-			if body && len(stack) == 1 && n > 0 && (key[0] == '_' || key[0] == '$') && reserved(b, i, key, lim.Form) {
+			if body && len(stack) == 1 && n > 0 && (key[0] == '_' || key[0] == '$') && reserved(b, i, key, lim) {
 				return checkName, i, sorted
 			}
 			cur.key, cur.end = int32(start), int32(start+n)
@@ -231,9 +233,12 @@ func checkValues(b []byte, lim Limits, body bool) (code checkCode, at int, sorte
 }
 
 // reserved says whether a body must not have a field, whose name is at b[i:].
-func reserved(b []byte, i int, name []byte, form Form) bool {
-	if form == Form1 || name[0] == '$' {
+func reserved(b []byte, i int, name []byte, lim Limits) bool {
+	if lim.Form == Form1 {
 		return true
+	}
+	if name[0] == '$' {
+		return !lim.DollarNames || IsReservedName(string(name))
 	}
 	_, head, _ := scan(b, 0)
 	return string(name) == FieldID && i != head // checkOwnID looks at the first field

@@ -26,6 +26,19 @@ func isKept(name []byte) bool {
 	return len(name) > 7 && name[0] == '_' && (string(name) == FieldVersion || string(name) == FieldCreatedAt || string(name) == FieldUpdatedAt)
 }
 
+// updateOperators are reserved so that an update which is sent as a document fails, and replaces nothing.
+var updateOperators = []string{
+	"$addToSet", "$bit", "$currentDate", "$inc", "$max", "$min", "$mul", "$pop", "$pull", "$pullAll", "$push",
+	"$rename", "$set", "$setOnInsert", "$unset",
+}
+
+// IsReservedName reports whether a name begins with "$" and no stored document can have it at the top level: an
+// update operator, a name that makes a JSON object a value of another type, or one such as $_version.
+func IsReservedName(name string) bool {
+	own, ok := strings.CutPrefix(name, string(ownPrefix))
+	return ok && (isKept([]byte(own)) || dialectOwn.wraps([]byte(name)) || slices.Contains(updateOperators, name))
+}
+
 // SplitMeta takes a document apart as a writer gives it: the ID (empty if there
 // is none) and the body that is stored. _version, _createdAt and _updatedAt are
 // dropped if they are what the database shows under these names, so that what
@@ -100,7 +113,7 @@ func split(raw Raw, foreign bool) (id string, body Raw, err error) {
 			cut(it.Start(), it.End())
 			left--
 		default:
-			if name[0] != ownPrefix {
+			if name[0] != ownPrefix || !IsReservedName(string(name)) {
 				break
 			}
 			if foreign || !isKept(name[1:]) {

@@ -18,7 +18,7 @@ func documentTrip(t testing.TB, r Raw) {
 		if err != nil {
 			continue
 		}
-		if err := CheckBody(body, Limits{Form: Form2, MaxBytes: maxBuild}); err != nil {
+		if err := CheckBody(body, Limits{Form: Form2, MaxBytes: maxBuild, DollarNames: true}); err != nil {
 			t.Fatalf("%s, %s: the body %s is none: %v", r, name, body, err)
 		}
 		if id == "" || id == EmptyID { // which SplitMeta takes for an unset field
@@ -66,7 +66,8 @@ func TestSplitForm2(t *testing.T) {
 		{`{"_version":"2.1"}`, ``, ``, `field "_version": the database keeps this name; write the document's own field as "$_version"`},
 		{`{"_createdAt":"yesterday"}`, ``, ``, `write the document's own field as "$_createdAt"`},
 		{`{"$set":{"a":1}}`, ``, ``, `names beginning with "$" are operators`},
-		{`{"$_id":1}`, ``, ``, `names beginning with "$" are operators`},
+		{`{"a":1,"$inc":1}`, ``, ``, `names beginning with "$" are operators`},
+		{`{"_id":"x","$schema":1,"$_id":1}`, `x`, `{"$schema":1,"$_id":1}`, ``},
 		{`{"_id":null}`, ``, ``, `_id must be a string, a number, an object ID, bytes, a timestamp, a bool or a map, not null`},
 		{`{"_id":[1]}`, ``, ``, `not an array`},
 		{`{"_id":"` + strings.Repeat("x", 1025) + `"}`, ``, ``, `1025 bytes, the limit is 1024`},

@@ -31,6 +31,8 @@ type Update struct {
 	positional bool    // a path has a $
 	renames    bool
 	touchesID  bool // a path begins with _id
+	// insertOnly is a top-level field whose name begins with $. As in MongoDB, only an upsert's insert can set it.
+	insertOnly *place
 	spec       UpdateSpec
 	opts       Options
 }
@@ -98,6 +100,8 @@ func (u *Update) Apply(body doc.Raw, meta doc.Meta) (after doc.Raw, changed bool
 // ApplyContext is Apply that ends with the context's error when the context ends.
 func (u *Update) ApplyContext(ctx context.Context, body doc.Raw, meta doc.Meta) (after doc.Raw, changed bool, err error) {
 	switch {
+	case u.insertOnly != nil:
+		err = u.insertOnly.failed(codeDollarName, "an update cannot set a top-level field whose name begins with $ (use a pipeline with $setField)")
 	case u.replacement != nil:
 		after, err = u.sameID(u.id, u.replacement, body, meta)
 	case u.pipeline != nil:

@@ -95,7 +95,12 @@ func (b *updateParser) change(at *place, op *modifier, path string, v doc.Raw) e
 		return err
 	}
 	if first := parts[0].name; op.makes && strings.HasPrefix(first, "$") {
-		return at.bad(codeDollarName, "the name of a document's field cannot begin with $")
+		switch {
+		case !b.Foreign || doc.IsReservedName(first):
+			return at.bad(codeDollarName, "the name of a document's field cannot begin with $")
+		case len(parts) == 1 && op != setOnInsert:
+			b.out.insertOnly = at
+		}
 	}
 	c := &change{at: at, parts: parts, op: op, value: v}
 	b.out.changes = append(b.out.changes, c)
@@ -110,7 +115,9 @@ func (b *updateParser) replacement(update doc.Raw) error {
 	var top *place
 	for it := update.Iter(); it.Next(); {
 		if name := string(it.Key()); strings.HasPrefix(name, "$") {
-			if _, kept := b.keptName(name[1:]); b.Foreign || kept <= keptID {
+			if b.Foreign && !doc.IsReservedName(name) {
+				b.out.insertOnly = top.field(clip(name))
+			} else if _, kept := b.keptName(name[1:]); b.Foreign || kept <= keptID {
 				return top.field(clip(name)).bad(codeDollarName, "the name of a document's field cannot begin with $: an update is either a document or operators")
 			}
 		}

@@ -106,7 +106,7 @@ func updated(t *testing.T, before, update, with string) string {
 }
 
 func stored(t *testing.T, id string, body doc.Raw) string {
-	if err := doc.CheckBody(body, doc.Limits{Form: doc.Form2}); err != nil {
+	if err := doc.CheckBody(body, doc.Limits{Form: doc.Form2, DollarNames: true}); err != nil {
 		t.Errorf("%s cannot be stored: %v", body, err)
 	}
 	return string(doc.Form2.AppendJSON(nil, doc.AppendForeign(nil, id, body)))
@@ -291,7 +291,7 @@ func FuzzReadUpdate(f *testing.F) {
 			if err != nil {
 				return
 			}
-			if err := doc.CheckBody(body, doc.Limits{Form: doc.Form2}); err != nil {
+			if err := doc.CheckBody(body, doc.Limits{Form: doc.Form2, DollarNames: true}); err != nil {
 				t.Errorf("%x cannot be stored: %v", body, err)
 			}
 		}

@@ -1,6 +1,8 @@
 package query
 
 import (
+	"strings"
+
 	"github.com/impossibledb/idb/client/doc"
 )
 
@@ -23,6 +25,9 @@ func ParseValues(raw doc.Raw, opts Options) (*Values, error) {
 		return nil, (*place)(nil).bad(codeTypeMismatch, `the field is a path such as "address.city", not %s`, raw.Kind().Phrase())
 	}
 	where, err := p.fieldPath(nil, text, true)
+	if err != nil && p.Foreign && text != "" && !strings.Contains(text, "\x00") {
+		where, err = p.parsePath(nil, text) // MongoDB allows empty names here, and those that begin with $
+	}
 	if err != nil {
 		return nil, err
 	}

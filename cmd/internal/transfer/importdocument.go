@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"sync/atomic"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
 )
@@ -120,6 +121,9 @@ func (d *documentReader) value(r record) (doc.Raw, error) {
 	return doc.FromExtendedJSON(r.json, d.dialect == DialectMongoV1)
 }
 
+// storedLimits are those of the latest cluster level. A cluster at a lower one rejects more.
+var storedLimits = doc.Limits{MaxBytes: api.MaxDocumentBytes, Form: doc.Form2, DollarNames: true}
+
 // hasMetadata says whether a document has what idb export --metadata writes, or
 // a name that only it writes: $_version. A field _version alone is the
 // document's own.
@@ -130,7 +134,7 @@ func hasMetadata(raw doc.Raw) bool {
 		case len(name) < 2 || name[0] != '_' && name[0] != '$':
 		case string(name) == doc.FieldVersion, string(name) == doc.FieldCreatedAt, string(name) == doc.FieldUpdatedAt:
 			kept++
-		case bytes.HasPrefix(name, []byte("$_")):
+		case bytes.HasPrefix(name, []byte("$_")) && doc.IsReservedName(string(name)):
 			return true
 		}
 	}

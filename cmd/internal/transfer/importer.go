@@ -217,7 +217,7 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 		return m.loadView(ctx, job.collection, meta.view)
 	}
 	run := &importRun{
-		documentReader: documentReader{limits: doc.Limits{MaxBytes: api.MaxDocumentBytes, Form: doc.Form2}, dialect: m.Dialect, idField: m.IDField},
+		documentReader: documentReader{limits: storedLimits, dialect: m.Dialect, idField: m.IDField},
 		source:         sourceName(job.path), place: placeOf(job.path), onConflict: m.OnConflict, stopOnError: m.Stop, timeout: m.Timeout, rejects: m.rejects,
 	}
 	if m.several {

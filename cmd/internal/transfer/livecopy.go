@@ -355,7 +355,7 @@ func (m *liveCopy) add(c liveCollection, state liveState) *livePart {
 	_, noValidator := c.options.LookupErr(validator.FieldValidator)
 	p.store.bypass = m.bypass || noValidator == nil // see settlePolicies
 	p.run = &importRun{
-		documentReader: documentReader{limits: doc.Limits{MaxBytes: api.MaxDocumentBytes, Form: doc.Form2}},
+		documentReader: documentReader{limits: storedLimits},
 		store:          p.store, source: c.name, onConflict: ConflictReplace, timeout: m.timeout, report: m.report, rejects: m.rejects, rejectFile: c.name,
 	}
 	m.parts[c.name] = p

@@ -84,7 +84,7 @@ func newInsertion(index int, d doc.Raw) (in engine.Insertion, err error) {
 		return in, err
 	}
 	if _, in.Body, err = doc.SplitForeign(d); err == nil {
-		err = doc.CheckBody(in.Body, doc.Limits{Form: doc.Form2})
+		err = doc.CheckBody(in.Body, doc.Limits{Form: doc.Form2, DollarNames: true}) // the engine knows the level
 	}
 	switch {
 	case errors.Is(err, doc.ErrTooLarge):
