@@ -219,6 +219,8 @@ func (p *parser) condition(at *place, name string, v doc.Raw, depth int) (*node,
 			return nil, err
 		}
 		return &node{op: opExpr, expr: &Expression{root: x}, implied: p.implied(x)}, nil
+	case "$sampleRate":
+		return p.sampleRate(at, v, depth)
 	case "$jsonSchema":
 		s, err := p.schema(at, v, depth+1)
 		if err != nil {

@@ -169,8 +169,10 @@ func (s *shaper) tests(v doc.Raw, depth int) {
 }
 
 func (s *shaper) fields(v doc.Raw, depth int) {
-	s.each(v, func(_ string, v doc.Raw) bool {
-		if n, whole := wholeNumber(v); whole && n >= -1 && n <= 1 || v.Kind() == doc.KindBool {
+	s.each(v, func(name string, v doc.Raw) bool {
+		if name == IndexOrder {
+			s.value()
+		} else if n, whole := wholeNumber(v); whole && n >= -1 && n <= 1 || v.Kind() == doc.KindBool {
 			s.b = doc.Form2.AppendJSON(s.b, v)
 		} else {
 			s.expression(v, depth+1)

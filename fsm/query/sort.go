@@ -11,7 +11,8 @@ import (
 // Sort puts documents in order. It is read only and safe for concurrent use.
 type Sort struct {
 	keys    []sortKey
-	natural int8 // the last key is the insertion order, or with -1 its reverse; 0: it is not
+	natural int8        // the last key is the insertion order, or with -1 its reverse; 0: it is not
+	index   *indexOrder // nil: an ordinary sort
 	raw     doc.Raw
 	opts    Options
 }
@@ -27,7 +28,7 @@ const maxSortKeys = 32 // as in MongoDB
 // ParseSort reads a sort: {"country": 1, "population": -1}.
 func ParseSort(raw doc.Raw, opts Options) (*Sort, error) { return parseSort(raw, opts, false) }
 
-// ParseFindSort reads the sort of a find, which may also be {"$natural": 1} or {"$natural": -1}.
+// ParseFindSort reads the sort of a find, which may also be {"$natural": 1}, {"$natural": -1} or an IndexSort.
 func ParseFindSort(raw doc.Raw, opts Options) (*Sort, error) {
 	if v, ok := doc.Field(raw, api.Natural); ok && (raw.Len() > 1 || NaturalDirection(v) == 0) {
 		return nil, (*place)(nil).bad(codeBadValue, "$natural must be the only field of a sort, and its direction is 1 or -1")
@@ -68,7 +69,7 @@ func (s *Sort) Natural() int8 {
 // OnlyNatural reports whether the sort has no other key than that of Natural. s may be nil.
 func (s *Sort) OnlyNatural() bool { return s.Natural() != 0 && len(s.keys) == 0 }
 
-// parseSort reads a sort. With natural, its last field may be $natural.
+// parseSort reads a sort. With natural, its last fields may be IndexOrder and $natural.
 func parseSort(raw doc.Raw, opts Options, natural bool) (*Sort, error) {
 	var top *place
 	p, err := newParser(opts)
@@ -81,7 +82,13 @@ func parseSort(raw doc.Raw, opts Options, natural bool) (*Sort, error) {
 	if raw.Kind() != doc.KindMap {
 		return nil, top.bad(15973, `a sort is a document such as {"age": -1}, not %s`, raw.Kind().Phrase())
 	}
-	if _, ends := doc.Field(raw, api.Natural); raw.Len() > maxSortKeys && !(natural && ends && raw.Len() == maxSortKeys+1) {
+	fields := raw.Len()
+	for _, name := range []string{IndexOrder, api.Natural} {
+		if _, ok := doc.Field(raw, name); ok && natural {
+			fields--
+		}
+	}
+	if fields > maxSortKeys {
 		return nil, top.bad(13103, "a sort has at most %d fields, this one has %d", maxSortKeys, raw.Len())
 	}
 	s := &Sort{raw: raw, opts: p.Options}
@@ -91,6 +98,12 @@ func parseSort(raw doc.Raw, opts Options, natural bool) (*Sort, error) {
 		if natural && name == api.Natural && it.Left() == 0 {
 			s.natural = NaturalDirection(it.Value())
 			break
+		}
+		if natural && name == IndexOrder && len(s.keys) == fields && fields > 0 {
+			if err := s.readIndexOrder(at, it.Value()); err != nil {
+				return nil, err
+			}
+			continue
 		}
 		if v := it.Value(); v.Kind() == doc.KindMap {
 			switch {
@@ -136,7 +149,11 @@ func (s *Sort) Raw() doc.Raw { return s.raw }
 // missing field counts as null. Two arrays that do not lie in each other are an
 // error.
 func (s *Sort) AppendKey(dst []byte, body doc.Raw, meta doc.Meta) ([]byte, error) {
+	start := len(dst)
 	dst, err := s.appendFields(dst, body, meta)
+	if s.index != nil {
+		dst = dst[:min(len(dst), start+maxIndexOrderKey)]
+	}
 	if err == nil && s.natural != 0 {
 		key := sortKey{down: s.natural < 0}
 		dst = key.append(dst, doc.AppendInt(nil, int64(meta.Created))) // as index.AppendOrderKey has it
@@ -157,6 +174,8 @@ func (s *Sort) appendFields(dst []byte, body doc.Raw, meta doc.Meta) ([]byte, er
 		switch {
 		case !array:
 			dst = k.append(dst, m.eval.collated(v))
+		case s.index != nil:
+			return s.indexKey(m, dst[:start])
 		case v.Len() == 0 || hasArray || k.path.kept != keptNothing:
 			return s.arrayKey(m, dst[:start])
 		default:
@@ -219,7 +238,7 @@ type cursor struct {
 	done bool
 }
 
-// arrayKey is the least of the keys that a document's arrays give it.
+// arrayKey is the least of the keys that a document's arrays give it. Those within an index's bounds come first.
 func (s *Sort) arrayKey(m *matcher, dst []byte) ([]byte, error) {
 	start := make([]cursor, len(s.keys))
 	for i := range s.keys {
@@ -240,6 +259,7 @@ func (s *Sort) arrayKey(m *matcher, dst []byte) ([]byte, error) {
 		}
 	}
 	var least, space []byte
+	bounds, leastWithin := boundsCheck{Sort: s, m: m}, false
 	var walk func(now []cursor) error
 	walk = func(now []cursor) error {
 		var array, met doc.Raw
@@ -261,8 +281,12 @@ func (s *Sort) arrayKey(m *matcher, dst []byte) ([]byte, error) {
 			for i := range now {
 				space = s.keys[i].append(space, m.eval.collated(now[i].at))
 			}
-			if least == nil || bytes.Compare(space, least) < 0 && !mutant.On(mutant.QuerySortFirst) {
-				least = append(least[:0], space...)
+			isLess := least == nil || bytes.Compare(space, least) < 0 && !mutant.On(mutant.QuerySortFirst)
+			if !isLess && leastWithin {
+				return nil
+			}
+			if within := bounds.contain(space, now); within || isLess && !leastWithin {
+				least, leastWithin = append(least[:0], space...), within
 			}
 			return nil
 		}

@@ -132,6 +132,7 @@ func (q *Request) DecodePeer(b []byte) error {
 	}
 	if q.Filter, err = query.ReadFilter(filter); err == nil && len(sort) > 0 {
 		q.Sort, err = query.ReadSort(sort)
+		q.Sort = q.Sort.Within(q.Filter)
 	}
 	if err == nil && len(fields) > 0 {
 		q.Fields, err = query.ReadProjection(fields)

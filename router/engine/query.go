@@ -33,7 +33,11 @@ type Query struct {
 	NoDisk bool           // a find leaves its whole sort to the shards
 	// Reverse has a pipeline read its collection in the reverse of the natural order.
 	Reverse bool
-	Writer  pipeline.Writer // of $out and $merge; nil rejects them
+	// Order is the query.IndexSort in which the query reads its collection, or the source of its view, unless it has
+	// a sort. SourceFilter restricts the source of a view. Both may be nil.
+	Order, SourceFilter doc.Raw
+
+	Writer pipeline.Writer // of $out and $merge; nil rejects them
 	// Name returns the collection that a stage names, for a protocol with databases. Nil means db.name.
 	Name func(db, name string) (string, error)
 
@@ -130,6 +134,9 @@ func (c *Cursor) open(ctx context.Context) error {
 	if err := c.inlineView(ctx); err != nil {
 		return err
 	}
+	if q.SourceFilter != nil && q.Collection != named {
+		q.Pipeline = pipeline.Array(slices.Insert(pipeline.Elements(q.Pipeline), 0, pipeline.Stage("$match", q.SourceFilter)))
+	}
 	c.inheritCollation(named)
 	if q.Pipeline != nil {
 		return c.openPipeline(ctx)
@@ -151,6 +158,9 @@ func (c *Cursor) open(ctx context.Context) error {
 			return page.Values, nil
 		}}
 	default:
+		if len(q.Sort) == 0 {
+			q.Sort = q.Order
+		}
 		c.Source = c.sorted(c.snapshot.Scan(q.FindRequest, uses))
 	}
 	return nil
@@ -169,6 +179,9 @@ func (c *Cursor) openPipeline(ctx context.Context) error {
 		if err := c.note(ctx, q.Collection); err != nil {
 			return err
 		}
+	}
+	if c.views[q.Collection] == nil {
+		env.Order = q.Order
 	}
 	p, err := pipeline.Parse(q.Pipeline, env, q.Collection)
 	switch {

@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
@@ -28,6 +29,9 @@ type sortedFind struct {
 func (c *Cursor) sorted(scan *pipeline.Scan) pipeline.Source {
 	q := &c.query
 	if _, natural := doc.Field(q.Sort, api.Natural); natural || len(q.Sort) == 0 || len(q.Rank) > 0 || q.NoDisk || q.Explain || q.Prefix != "" || c.snapshot.InTransaction {
+		return scan
+	}
+	if query.MayBeRandom(q.Filter) { // a second read would find other documents
 		return scan
 	}
 	if bytes.Contains(q.Filter, []byte("$near")) || bytes.Contains(q.Filter, []byte("$geoNear")) { // a $match cannot have it
@@ -77,9 +81,15 @@ func (s *sortedFind) sortHere(ctx context.Context) (doc.Raw, error) {
 	if rest.Skip += s.returned; rest.Limit > 0 {
 		rest.Limit -= s.returned
 	}
+	env := c.env(ctx, rest.Foreign, nil)
 	// The shards do a $sort that follows the first $match. A $skip between them keeps it here.
 	stages := slices.Insert(stagesOf(&rest), 1, pipeline.Stage("$skip", doc.AppendInt(nil, 0)))
-	p, err := pipeline.Parse(pipeline.Array(stages), c.env(ctx, rest.Foreign, nil), rest.Collection)
+	if _, isIndex := doc.Field(rest.Sort, query.IndexOrder); isIndex { // no stage can have this sort
+		env.Order, env.SortsHere = rest.Sort, true
+		rest.Sort = nil
+		stages = stagesOf(&rest)
+	}
+	p, err := pipeline.Parse(pipeline.Array(stages), env, rest.Collection)
 	if err != nil {
 		return nil, err
 	}

@@ -85,6 +85,7 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 		if f.query.Sort, err = query.ParseFindSort(q.Sort, o); err != nil {
 			return bad("sort", err)
 		}
+		f.query.Sort = f.query.Sort.Within(f.query.Filter)
 		if f.query.Sort.Empty() {
 			f.query.Sort = nil
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -146,6 +147,9 @@ func sortOrder(sort doc.Raw) string {
 	var order []string
 	for it := sort.Iter(); it.Next(); {
 		field := string(it.Key())
+		if field == query.IndexOrder {
+			continue
+		}
 		if direction, _ := it.Value().Int(); direction < 0 {
 			field = "-" + field
 		}

@@ -25,7 +25,7 @@ func readGroup(p *parser, spec doc.Raw) (stage, error) {
 	if with := p.includeUnwound(spec); with != nil {
 		by, pushable = with, p.env.PushUnwind
 	}
-	if pushable && p.pushed <= pushMatch && !by.Ordered() && (!p.inRankOrder || by.AnyOrder()) && p.push(pushEnd) {
+	if pushable && p.pushed <= pushMatch && !by.Ordered() && (!p.inRankOrder && !p.isHinted || by.AnyOrder()) && p.push(pushEnd) {
 		p.group = by
 		return nil, nil
 	}
@@ -343,7 +343,7 @@ func then(p *parser, group func(*parser, doc.Raw) (stage, error), spec, sort doc
 	if err != nil {
 		return nil, err
 	}
-	by, err := query.ParseSort(sort, query.Options{})
+	by, err := query.ParseSort(sort, query.Options{Collation: p.env.Query.Collation})
 	if err != nil {
 		return nil, err
 	}

@@ -1,12 +1,12 @@
 package pipeline
 
 import (
-	"bytes"
 	"context"
 	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/query"
 )
 
 // A late limit is a $limit that the store cannot apply, because stages such as $lookup, $unwind or $match precede it.
@@ -28,7 +28,7 @@ var streaming = []string{
 func (p *Pipeline) planLateLimit(steps []doc.Raw) {
 	isPlain := p.start == nil && p.ask.Rank == nil && p.pushed < pushLimit && !p.Writes()
 	// The second request skips what the first has returned, so both must find the same documents.
-	isRepeatable := p.env.IsRepeatable != nil && p.env.IsRepeatable(p.collection) && !bytes.Contains(p.ask.Filter, []byte("$rand"))
+	isRepeatable := p.env.IsRepeatable != nil && p.env.IsRepeatable(p.collection) && !query.MayBeRandom(p.ask.Filter)
 	if !isPlain || !isRepeatable {
 		return
 	}

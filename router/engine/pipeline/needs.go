@@ -80,8 +80,10 @@ func (n *needs) path(path string) {
 
 func (n *needs) keys(v doc.Raw) {
 	for it := v.Iter(); it.Next(); {
-		n.path(string(it.Key()))
-		n.expression(it.Value())
+		if name := string(it.Key()); name != query.IndexOrder {
+			n.path(name)
+			n.expression(it.Value())
+		}
 	}
 }
 

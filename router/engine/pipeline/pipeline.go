@@ -80,6 +80,10 @@ type Env struct {
 	// Collection is the name in the Store of a collection that a stage names. An empty db
 	// is the pipeline's own.
 	Collection func(db, name string) (string, error)
+	// Order is the sort of a find in which the pipeline reads its own collection, unless a first stage gives another
+	// order. It may be nil. With SortsHere, the store sorts none of the documents.
+	Order     doc.Raw
+	SortsHere bool
 	// Rereads is called for a stage that reads the pipeline's own collection several times; may be nil.
 	Rereads func()
 	// IsRepeatable reports whether equal reads of a collection have equal results. It may be nil, and requires Rereads.
@@ -106,6 +110,7 @@ type Pipeline struct {
 	metaNames   []string // the $meta values that the documents have after the stages so far
 	hasMeta     bool     // documents may carry some from elsewhere than the store
 	inRankOrder bool     // the store returns the best documents first
+	isHinted    bool     // the store returns the documents in Env.Order, unless they are sorted or ranked
 	keepsMeta   bool     // the results keep their $meta values
 	fused       bool     // it begins with $rankFusion
 
@@ -234,6 +239,7 @@ func Parse(steps doc.Raw, env *Env, collection string) (*Pipeline, error) {
 // parse reads a pipeline that lies in a stage of another one; nil: in none.
 func parse(steps doc.Raw, env *Env, collection string, outer *parser, at place) (*Pipeline, error) {
 	p := &parser{Pipeline: &Pipeline{env: env, collection: collection, ask: Ask{Let: env.Query.Let}}, place: at, facet: at == inFacet}
+	p.isHinted = outer == nil && collection != "" && env.Order != nil
 	if outer != nil {
 		p.depth, p.facet = outer.depth+1, p.facet || outer.facet
 		if at == inFacet {
@@ -264,6 +270,9 @@ func parse(steps doc.Raw, env *Env, collection string, outer *parser, at place) 
 				rest = elements(steps)[p.step:]
 			}
 		}
+	}
+	if p.isHinted && p.ask.Sort == nil && p.ask.Rank == nil && p.start == nil && p.pushed < pushEnd {
+		p.ask.Sort = env.Order
 	}
 	n := needs{all: true}
 	switch {
@@ -386,7 +395,7 @@ func (p *Pipeline) open(t *Trace) Source {
 		from = listOf(nil)
 	case p.lateLimit > 0:
 		from = p.headFirst(ask, first)
-	case ask.Sort != nil && (ask.Limit == 0 || ask.Limit > pageSize):
+	case ask.Sort != nil && (ask.Limit == 0 || ask.Limit > pageSize || p.env.SortsHere):
 		from = p.inOrder(ask, first)
 	default:
 		from = p.env.Store.Find(p.collection, ask)

@@ -51,9 +51,14 @@ type storeSorted struct {
 	trace  *Trace
 	given  int64 // of the first ones
 	others bool
+
+	skipsStore bool // there are no first ones
 }
 
 func (p *Pipeline) inOrder(ask Ask, trace *Trace) Source {
+	if p.env.SortsHere || query.MayBeRandom(ask.Filter) { // two reads of such a filter would find different documents
+		return &storeSorted{Source: List(nil), p: p, ask: ask, trace: trace, skipsStore: true}
+	}
 	first := ask
 	first.Limit = cmp.Or(first.Limit, pageSize)
 	return &storeSorted{Source: p.env.Store.Find(p.collection, first), p: p, ask: ask, trace: trace}
@@ -71,11 +76,12 @@ func (s *storeSorted) Next(ctx context.Context) (doc.Raw, error) {
 	case d != nil:
 		s.given++
 		return d, nil
+	case s.skipsStore:
 	case err == nil && (s.given < pageSize || s.ask.Limit > 0), err != nil && !TooLarge(err):
 		return nil, err
 	}
 	s.Close()
-	by, err := query.ParseSort(s.ask.Sort, s.p.env.Query.Shared())
+	by, err := s.parseSort()
 	if err != nil {
 		return nil, err
 	}
@@ -97,6 +103,19 @@ func (s *storeSorted) Next(ctx context.Context) (doc.Raw, error) {
 	s.Source = &skipping{sortedBy(&env, env.Store.Find(s.p.collection, all), by, most), s.ask.Skip + s.given}
 	s.others = true
 	return s.Source.Next(ctx)
+}
+
+func (s *storeSorted) parseSort() (*query.Sort, error) {
+	options := s.p.env.Query.Shared()
+	by, err := query.ParseFindSort(s.ask.Sort, options)
+	if err != nil || !s.ask.Sort.Equal(s.p.env.Order) {
+		return by, err
+	}
+	filter, err := query.ParseFilter(s.ask.Filter, options.WithText())
+	if err != nil {
+		return nil, err
+	}
+	return by.Within(filter), nil
 }
 
 // sorted gathers all documents to put them in the order of keys.

@@ -81,7 +81,7 @@ func (c *call) aggregateQuery(ctx context.Context) (q *engine.Query, err error) 
 	if isNumber(c.list[0].value) {
 		err = checkDatabase(c.db)
 	} else if q.Collection, err = c.target(); err == nil {
-		q.Pipeline, err = c.hintPipeline(ctx, q.Collection, q.Pipeline)
+		err = c.hintQuery(ctx, q)
 	}
 	if err != nil {
 		return nil, err

@@ -218,6 +218,8 @@ func naturalHint(hint doc.Raw) int8 {
 func naturalSort(sort, hint doc.Raw) (doc.Raw, error) {
 	direction, hinted := naturalHint(sort), naturalHint(hint)
 	switch unhinted := hint == nil || slices.Equal(hint, doc.EmptyMap()); {
+	case named(sort, query.IndexOrder):
+		return nil, refuse(16410, "the field names of a sort cannot start with '$'")
 	case direction != 0 && hinted == 0 && !unhinted:
 		return nil, refuse(codeBadValue, "index hint not allowed with $natural sort order")
 	case direction*hinted < 0:

@@ -1,14 +1,10 @@
 package mongo
 
 import (
-	"context"
 	"math"
-	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
-	"github.com/impossibledb/idb/router/engine"
-	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 // Clients say how safe a write and how fresh a read must be. Here every write is safe and
@@ -108,97 +104,4 @@ func isNotFinite(v doc.Raw) bool {
 		return !finite
 	}
 	return false
-}
-
-// hintStatement has a statement leave out the documents that an index lacks which a hint names.
-func (c *call) hintStatement(ctx context.Context, hint doc.Raw, st *engine.Statement) error {
-	has, err := c.hinted(ctx, hint, st.Collection, nil)
-	if err != nil || has == nil {
-		return err
-	}
-	also := []any{has}
-	if st.Upsert { // takes values from a filter, but not from within $nor
-		not := func(v any) any { return doc.Ordered{{Name: "$nor", Value: []any{v}}} }
-		also = []any{not(not(has))}
-	}
-	var filter doc.Ordered // an _id stays where it is: it says where a retry looks
-	for it := st.Filter.Iter(); it.Next(); {
-		if e := (doc.E{Name: string(it.Key()), Value: it.Value()}); e.Name == "$and" {
-			also = append(also, doc.Ordered{e})
-		} else {
-			filter = append(filter, e)
-		}
-	}
-	st.Filter, err = doc.Form2.Marshal(append(filter, doc.E{Name: "$and", Value: also}))
-	return err
-}
-
-// hintPipeline is a pipeline that leaves them out.
-func (c *call) hintPipeline(ctx context.Context, collection string, steps doc.Raw) (doc.Raw, error) {
-	first, _ := doc.Element(steps, 0)
-	filter, replaced := doc.Raw(nil), 0
-	if f, ok := doc.Field(first, "$match"); ok && f.Kind() == doc.KindMap {
-		filter, replaced = f, 1
-	}
-	has, err := c.hinted(ctx, c.get("hint"), collection, filter)
-	if err != nil || has.Equal(filter) {
-		return steps, err
-	}
-	return pipeline.Array(slices.Replace(pipeline.Elements(steps), 0, replaced, pipeline.Stage("$match", has))), nil
-}
-
-// hinted is a filter for the documents that an index has which a hint names, by its name or by the key as
-// it was made: MongoDB's clients see only those of a sparse or partial one.
-func (c *call) hinted(ctx context.Context, hint doc.Raw, collection string, filter doc.Raw) (doc.Raw, error) {
-	switch {
-	case hint == nil || hint.Kind() == doc.KindMap && hint.Len() == 0:
-		return filter, nil
-	case hint.Kind() != doc.KindString && hint.Kind() != doc.KindMap:
-		return nil, refuse(codeFailedToParse, "Hint must be a string or an object")
-	}
-	if hint.Kind() == doc.KindMap {
-		it := hint.Iter()
-		it.Next()
-		if string(it.Key()) == "$natural" {
-			if naturalHint(hint) == 0 {
-				return nil, refuse(codeBadValue, "$natural hint must be 1 or -1")
-			}
-			return filter, nil
-		}
-	}
-	have, err := c.indexesOf(ctx, collection)
-	if have == nil {
-		return filter, err
-	}
-	name, _ := hint.Str()
-	for _, index := range have {
-		if hint.Kind() == doc.KindString && indexName(index) == name || hint.Kind() == doc.KindMap && doc.CompareOrdered(indexKey(index), hint) == 0 {
-			if hidden, _ := doc.Field(index, "hidden"); truth(hidden) {
-				break
-			}
-			return within(index, filter)
-		}
-	}
-	return nil, refuse(codeBadValue, "hint provided does not correspond to an existing index")
-}
-
-// within is a filter with what an index demands of its documents.
-func within(index, filter doc.Raw) (doc.Raw, error) {
-	has, partial := doc.Field(index, "partialFilterExpression")
-	if sparse, _ := doc.Field(index, "sparse"); truth(sparse) {
-		var some []any
-		for it := indexKey(index).Iter(); it.Next(); {
-			some = append(some, doc.Ordered{{Name: string(it.Key()), Value: doc.Ordered{{Name: "$exists", Value: true}}}})
-		}
-		var err error
-		if has, err = doc.Form2.Marshal(doc.Ordered{{Name: "$or", Value: some}}); err != nil {
-			return nil, err
-		}
-	} else if !partial {
-		return filter, nil
-	}
-	if filter == nil {
-		return has, nil
-	}
-	return doc.Form2.Marshal(doc.Ordered{{Name: "$and", Value: []any{filter, has}}})
 }

@@ -65,8 +65,8 @@ func (c *call) filtered(ctx context.Context, field string) (*engine.Query, error
 		return nil, refuse(codeBadValue, "$text cannot be combined with a hint or a sort by $natural")
 	}
 	q := c.query(ctx, name)
-	q.Filter, err = c.hinted(ctx, c.get("hint"), name, c.checkedMap(field))
-	return q, err
+	q.Filter = c.checkedMap(field)
+	return q, c.hintQuery(ctx, q)
 }
 
 // open returns the cursor of a query.
@@ -213,10 +213,9 @@ func (c *call) evaluateLet(ctx context.Context) error {
 	if let == nil {
 		return nil
 	}
-	var values doc.Ordered
-	size := 0
+	values := doc.EmptyMap() // each variable sees the earlier ones
 	for it := let.Iter(); it.Next(); {
-		x, err := query.ParseExpression(it.Value(), query.Options{Foreign: true, Now: now()})
+		x, err := query.ParseExpression(it.Value(), query.Options{Foreign: true, Now: now(), Let: values})
 		if err != nil {
 			return err
 		}
@@ -225,21 +224,20 @@ func (c *call) evaluateLet(ctx context.Context) error {
 			return err
 		}
 		if v == nil {
-			v = doc.AppendNull(nil)
+			v = doc.AppendUndefined(nil) // a missing value
 		}
-		if size += len(v); size > api.MaxDocumentBytes {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		values = pipeline.SetField(values, string(it.Key()), v)
+		if len(values) > api.MaxDocumentBytes {
 			return refuse(codeTooLarge, "the variables of let have more than %d MiB", api.MaxDocumentBytes>>20)
 		}
-		values = append(values, doc.E{Name: string(it.Key()), Value: v})
-	}
-	raw, err := doc.Form2.Marshal(values)
-	if err != nil {
-		return err
 	}
 	c.list = slices.Clone(c.list)
 	for i := range c.list {
 		if c.list[i].name == "let" {
-			c.list[i].value = raw
+			c.list[i].value = values
 		}
 	}
 	return nil

@@ -28,7 +28,7 @@ type keyedFind struct {
 	index      *keys.Index // nil: that of _id
 	order      *collation.Order
 	min, max   []doc.Raw // both or neither
-	inOrder    bool      // documents come in the order of their least keys
+	inOrder    bool      // documents come in the order of their first keys within the bounds
 	returnKey  bool
 	conditions map[string]*query.Filter // by path; they choose among the keys of a document
 	filter     *query.Filter
@@ -66,18 +66,16 @@ func (c *call) keyed(ctx context.Context, q *engine.Query) (*keyedFind, error) {
 	} else if bytes.Contains(q.Fields, []byte("$meta")) {
 		return nil, refuse(codeNotSupported, "find: a $meta projection cannot be combined with min, max or returnKey")
 	}
-	sort, err := k.readIndex(index, c.checkedMap("filter"), o)
-	if err != nil {
+	if err := k.readIndex(index, c.checkedMap("filter"), o); err != nil {
 		return nil, err
 	}
 	sameOrder := collation.Equal(fieldOf(index, "collation"), o.Collation)
 	if err := k.readBounds(c.get("min"), c.get("max"), sameOrder); err != nil {
 		return nil, err
 	}
-	if q.Skip, q.Limit, q.Fields, q.Bare = 0, 0, nil, false; len(q.Sort) == 0 && len(sort) > 0 {
-		k.inOrder = sameOrder
-		q.Sort, err = doc.Form2.Marshal(sort)
-	}
+	q.Skip, q.Limit, q.Fields, q.Bare = 0, 0, nil, false
+	q.Order, err = c.indexOrder(index, nil, k.min)
+	k.inOrder = len(q.Sort) == 0 && (sameOrder || named(q.Order, query.IndexOrder))
 	if k.returnKey && len(k.paths) > 0 && err == nil {
 		q.Fields, err = k.indexedFields()
 	}
@@ -127,21 +125,21 @@ func (c *call) keyedIndex(have []doc.Raw) (best doc.Raw, err error) {
 	return best, nil
 }
 
-// readIndex returns the sort that has the order of an index.
-func (k *keyedFind) readIndex(definition, filter doc.Raw, o query.Options) (sort doc.Ordered, err error) {
+// readIndex notes the fields of an index, and the filter's conditions on them.
+func (k *keyedFind) readIndex(definition, filter doc.Raw, o query.Options) (err error) {
 	spec := api.IndexSpec{Version: keys.Version}
 	for it := indexKey(definition).Iter(); it.Next(); {
 		path, direction := string(it.Key()), doc.Compare(it.Value(), doc.AppendInt(nil, 0))
 		k.paths, k.directions = append(k.paths, path), append(k.directions, direction)
-		spec.Fields, sort = append(spec.Fields, api.IndexField{Path: keys.QueryPath(path)}), append(sort, doc.E{Name: path, Value: direction})
+		spec.Fields = append(spec.Fields, api.IndexField{Path: keys.QueryPath(path)})
 		if condition, ok := doc.Field(filter, path); ok {
 			k.conditions[path], _ = query.ParseFilter(pipeline.Stage("key", condition), o)
 		}
 	}
-	if k.order, err = collation.New(fieldOf(definition, "collation")); err == nil && len(sort) > 0 && !slices.Equal(k.paths, []string{doc.FieldID}) {
+	if k.order, err = collation.New(fieldOf(definition, "collation")); err == nil && len(k.paths) > 0 && !slices.Equal(k.paths, []string{doc.FieldID}) {
 		k.index, err = keys.New(&spec)
 	}
-	return sort, err
+	return err
 }
 
 func (k *keyedFind) readBounds(lower, upper doc.Raw, sameOrder bool) error {

@@ -21,7 +21,7 @@ func TestKeysBelowMax(t *testing.T) {
 	}
 	for _, bound := range []string{`5`, `"m"`, `{"$date":"2021-01-01T00:00:00Z"}`} {
 		k := new(keyedFind)
-		if _, err := k.readIndex(routertest.Value(t, `{"key":{"a":1}}`), nil, query.Options{}); err != nil {
+		if err := k.readIndex(routertest.Value(t, `{"key":{"a":1}}`), nil, query.Options{}); err != nil {
 			t.Fatal(err)
 		}
 		if err := k.readBounds(nil, routertest.Value(t, `{"a":`+bound+`}`), true); err != nil {

@@ -159,9 +159,7 @@ func (c *call) statement(ctx context.Context, collection string, f *fields, filt
 		Collection: collection, Filter: f.checkedMap(filter), Multi: multi, Let: c.get("let"),
 		Collation: f.get("collation"), Sort: f.get("sort"), ArrayFilters: f.get("arrayFilters"), Upsert: f.flag("upsert"),
 	}
-	if st.Err = c.hintStatement(ctx, f.get("hint"), &st); st.Err == nil && !multi {
-		st.Sort, st.Err = naturalSort(st.Sort, f.get("hint"))
-	}
+	st.Err = c.hintStatement(ctx, f.get("hint"), &st)
 	return st
 }
 
