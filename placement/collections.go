@@ -48,6 +48,7 @@ const (
 	listExpanding
 	listBuckets
 	listSpreading
+	listUnsortedSeries
 )
 
 // unsettled is the position in listChanged of a collection that waits for a shard group.
@@ -98,6 +99,9 @@ func (c *Collection) listKeys() (keys []string) {
 	}
 	if c.Policy(api.PolicyExpansion) != nil && !c.Dropping() {
 		add(listExpanding, 0)
+	}
+	if meta, order := c.SeriesMeta(); meta != "" && order != MetaSorted && !c.Dropping() && !api.IsTemporary(c.Name) {
+		add(listUnsortedSeries, 0)
 	}
 	if c.Audit.Audited != 0 {
 		add(listAudited, 0)

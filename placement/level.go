@@ -48,6 +48,8 @@ const (
 	// A job's checkpoint can be outside its home record. Access policies have version 2, and a name keeps its
 	// protection (protection.go). An erasure ends older transactions (erasure.go). Several drops can be one change (dropall.go).
 	// A transaction's scan has one participant in each shard group (txn.Range.Group).
+	// Top-level field names can begin with $, a unique index takes larger arrays, and a time series sorts the fields
+	// of its metaField (timeseries.go).
 	Level5 Level = 5
 
 	// LatestLevel is the newest level that this build reads.

@@ -20,11 +20,18 @@ func Collation(c *placement.Collection, own doc.Raw) doc.Raw {
 	return collation.Simple
 }
 
-// ParseFilter parses a filter for the documents of a collection, with its Collation.
+// ParseFilter parses a filter for the documents of a collection, with its Collation and as a SeriesFilter.
 func ParseFilter(c *placement.Collection, raw []byte, o query.Options) (*query.Filter, error) {
 	o.Collation = Collation(c, o.Collation)
 	if collation.Simple.Equal(o.Collation) {
 		o.Collation = nil // as in an index without a collation
 	}
-	return query.ParseFilter(raw, o)
+	filter, err := query.ParseFilter(raw, o)
+	if err != nil {
+		return nil, err
+	}
+	if either := SeriesFilter(c, raw); either != nil {
+		return query.ParseFilter(either, o)
+	}
+	return filter, nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -151,7 +152,7 @@ func (c *claim) attempt(ctx context.Context, key string) (StatementResult, error
 			continue
 		}
 		// The next document is the first match only if this one matches no longer.
-		if docs = docs[1:]; len(docs) == 0 || !w.removesMatch(ctx) && !mutant.On(mutant.ClaimSkipsMatch) {
+		if docs = docs[1:]; len(docs) == 0 || !w.removesMatch(ctx, c.b.s.e.Opts.Placement.View(), c.st.Collection) && !mutant.On(mutant.ClaimSkipsMatch) {
 			break
 		}
 	}
@@ -210,9 +211,12 @@ func (c *claim) evaluate(ctx context.Context, docs []api.Document) (w claimWrite
 }
 
 // removesMatch reports whether the document does not match the filter after the write.
-func (w *claimWrite) removesMatch(ctx context.Context) bool {
+func (w *claimWrite) removesMatch(ctx context.Context, v *placement.View, collection string) bool {
 	if w.item.Op == api.OpDelete {
 		return true
+	}
+	if c, _ := v.Collection(collection); router.SeriesFilter(c, w.p.filter.Raw()) != nil { // it matches more
+		return false
 	}
 	matches, _, err := w.p.filter.MatchContext(ctx, w.item.Body, scan.MetaOf(w.old))
 	return err == nil && !matches

@@ -39,8 +39,11 @@ func (r *Engine) coreParts() Parts {
 			api.AlterCreateStreams: createStreams,
 			api.AlterClone:         clone,
 		},
-		Jobs:  []JobKind{{Name: api.JobRotate, Check: checkRotate, Run: runRotate}},
-		Hooks: []StagedHook{{StageValidate, appendOnlyHook{}}, {StageValidate, timeSeriesHook{}}, {StageValidate, r.schemas}},
+		Jobs: []JobKind{{Name: api.JobRotate, Check: checkRotate, Run: runRotate}},
+		Hooks: []StagedHook{
+			{StageValidate, appendOnlyHook{}}, {StageValidate, timeSeriesHook{}}, {StageValidate, seriesMetaHook{}},
+			{StageValidate, r.schemas},
+		},
 	}
 }
 

@@ -94,7 +94,9 @@ func New(o Options) *Engine {
 	e.Reads.CheckVaultRead = e.checkVaultRead
 	e.Live = live.NewManager(r, e.Feeds, e.Reads)
 	e.Jobs = jobs.New(r, checkpoints{e}, o.Jobs)
-	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Writes, tasks.Options{TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex})
+	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Writes, tasks.Options{
+		TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex, SetPolicy: e.setOwnPolicy,
+	})
 	e.Admin = admin.NewService(r, e.Auth, e.Tasks, o.Admin)
 	e.progress = router.NewLeaderCall(r, api.KindGroupIndexes, serveProgress)
 	e.connections = o.Connections

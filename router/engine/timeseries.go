@@ -7,6 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine/hook"
 )
@@ -14,6 +15,36 @@ import (
 func checkTimeSeriesPolicy(_ context.Context, _ *Session, _ *placement.View, name string, body doc.Raw) *api.Error {
 	if len(body) > 0 && catalog.TimeField(body) == "" {
 		return api.Refuse(api.CodeBadPolicy, "%s: a time series needs the name of its timeField", name)
+	}
+	return nil
+}
+
+// setOwnPolicy changes a policy for a job of the cluster.
+func (r *Engine) setOwnPolicy(ctx context.Context, collection string, change api.PolicyChange) *api.Error {
+	req := &api.AlterRequest{Name: collection, Action: api.AlterSetPolicy, Policy: change, RequestID: r.NewRequestID()}
+	_, e := r.NewSession(nil).AlterPolicy(ctx, req)
+	return e
+}
+
+// seriesMetaHook sorts the fields in the metaField of a time series.
+type seriesMetaHook struct{}
+
+func (seriesMetaHook) Applies(c *placement.Collection) bool {
+	_, order := c.SeriesMeta()
+	return order != placement.MetaUnsorted
+}
+
+func (seriesMetaHook) Sees(o hook.Origin) bool { return o != hook.Restore }
+
+func (seriesMetaHook) Passes(_ context.Context, c *placement.Collection, _ string, body doc.Raw) bool {
+	meta, _ := c.SeriesMeta()
+	return router.WithSortedMeta(body, meta) == nil
+}
+
+func (seriesMetaHook) Before(_ context.Context, c *hook.Change) error {
+	meta, _ := c.Collection.SeriesMeta()
+	if sorted := router.WithSortedMeta(c.New, meta); sorted != nil {
+		c.New = sorted
 	}
 	return nil
 }

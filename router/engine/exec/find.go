@@ -167,6 +167,9 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		e = f.parseAndLocate(ctx, usePrefix)
 	}
 	if e == nil {
+		e = f.matchSeries()
+	}
+	if e == nil {
 		e = f.restrict()
 	}
 	if e == nil {

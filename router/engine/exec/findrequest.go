@@ -111,7 +111,25 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 			return bad("field", err)
 		}
 	}
+	if e := f.matchSeries(); e != nil {
+		return e
+	}
 	return f.parseRank(o)
+}
+
+// matchSeries adapts the filter to a time series, once the collection is located. The update keeps the original
+// filter, from which an upsert takes fields.
+func (f *findExecution) matchSeries() *api.Error {
+	either := router.SeriesFilter(f.coll, f.want.Filter)
+	if either == nil {
+		return nil
+	}
+	filter, err := query.ParseFilter(either, f.query.Filter.Options())
+	if err != nil {
+		return api.Refuse(api.CodeBadQuery, "%s: the filter: %v", router.Subject{Collection: f.want.Collection}, err)
+	}
+	f.query.Filter, f.query.Sort = filter, f.query.Sort.Within(filter)
+	return nil
 }
 
 // nameIDs notes the documents that the filter or the rules name, which are then looked up.

@@ -167,6 +167,9 @@ func (s *set) bind(ctx context.Context, sub *subscription, now *hlc.Timestamp) *
 	// The reads must agree with the evaluation, also if the catalog changes.
 	source, _ := m.Opts.Placement.View().Collection(narrowed.Collection)
 	narrowed.Collation = router.Collation(source, narrowed.Collation)
+	if either := router.SeriesFilter(source, narrowed.Filter); either != nil {
+		narrowed.Filter = either
+	}
 	rules, e := s.access.Narrow(&narrowed)
 	if e != nil {
 		return e

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine/pipeline"
@@ -138,7 +139,28 @@ func listedOptions(options doc.Raw, d *api.Descriptor) doc.Raw {
 	if x := timeIndex(d); x != nil && x.Spec.Expires {
 		options = catalog.WithOption(options, "expireAfterSeconds", doc.AppendInt(nil, int64(x.Spec.ExpireAfter)))
 	}
-	return catalog.WithOption(options, "timeseries", definition.PolicyBody(d, api.PolicyTimeSeries))
+	return catalog.WithOption(options, "timeseries", listedSeries(d))
+}
+
+// listedSeries returns a collection's option timeseries, or nil.
+func listedSeries(d *api.Descriptor) doc.Raw {
+	series := definition.PolicyBody(d, api.PolicyTimeSeries)
+	if series == nil {
+		return nil
+	}
+	return catalog.WithOption(series, placement.MetaOrderOption, nil)
+}
+
+// newPolicies are the Policies for a collection to create. d describes it if it exists.
+func (c *call) newPolicies(options doc.Raw, d *api.Descriptor) []api.PolicyChange {
+	series := fieldOf(options, "timeseries")
+	switch {
+	case d != nil:
+		series = definition.PolicyBody(d, api.PolicyTimeSeries)
+	case named(series, "metaField") && c.level() >= placement.Level5: // it has no documents to sort
+		series = catalog.WithOption(series, placement.MetaOrderOption, doc.AppendString(nil, string(placement.MetaSorted)))
+	}
+	return Policies(catalog.WithOption(options, "timeseries", series))
 }
 
 // seriesOptions returns the options of a time series, whose TTL is that of an index.
@@ -160,7 +182,8 @@ func timeIndex(d *api.Descriptor) *api.IndexInfo {
 // create creates a collection with the options of createOptions, unless it exists with the same. A repetition
 // completes the indexes of a time series.
 func (c *call) create(ctx context.Context, req api.AlterRequest, options doc.Raw) error {
-	if d, _ := c.describe(ctx, req.Name); d != nil && d.View == nil {
+	d, _ := c.describe(ctx, req.Name)
+	if d != nil && d.View == nil {
 		have, wanted := listedOptions(nil, d), options
 		if timeIndex(d) == nil {
 			wanted = catalog.WithOption(wanted, "expireAfterSeconds", nil)
@@ -169,7 +192,7 @@ func (c *call) create(ctx context.Context, req api.AlterRequest, options doc.Raw
 			return refuse(codeNamespaceExists, "namespace %s already exists, but with different options: %s", c.namespace(), shown(have))
 		}
 	}
-	if _, e := c.engine.Create(ctx, &req, Policies(options)); e != nil {
+	if _, e := c.engine.Create(ctx, &req, c.newPolicies(options, d)); e != nil {
 		return e
 	}
 	series := fieldOf(options, "timeseries")
@@ -279,7 +302,7 @@ func (c *call) writingSeries(ctx context.Context, run func() error) error {
 	collection, _ := fieldOf(fieldOf(last, "$out"), "coll").Str()
 	name, _ := c.stageCollection(db, collection)
 	d, err := c.describe(ctx, name)
-	switch have := definition.PolicyBody(d, api.PolicyTimeSeries); {
+	switch have := listedSeries(d); {
 	case err != nil:
 		return err
 	case d != nil && have == nil:

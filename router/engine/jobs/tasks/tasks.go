@@ -1,5 +1,5 @@
-// Package tasks has the jobs of shard group leaders: partition moves, TTL deletes, index builds and checks of
-// references. Package jobs runs them.
+// Package tasks has the jobs of shard group leaders: partition moves, TTL deletes, index builds, checks of
+// references and the sorting of time series. Package jobs runs them.
 package tasks
 
 import (
@@ -19,6 +19,7 @@ import (
 type Options struct {
 	TimeOfDay TimeOfDay // nil: documents never expire
 	DropIndex func(ctx context.Context, collection, name string) *api.Error
+	SetPolicy func(ctx context.Context, collection string, change api.PolicyChange) *api.Error
 }
 
 // Tasks is the state that the jobs of a node share.
@@ -42,6 +43,7 @@ func New(r *router.Router, runner *jobs.Runner, commits *commit.Committer, write
 	t.moveCall = router.NewLeaderCall(r, api.KindGroupMove, t.serveMove)
 	t.drainCall = router.NewLeaderCall(r, api.KindGroupDrain, serveDrain)
 	runner.Register("reference", t.ReferenceJobs)
+	runner.Register("timeseries", t.SeriesJobs)
 	runner.Register("index", t.IndexJobs)
 	runner.Register(spreadKind, t.spreadJobs)
 	runner.Register("move", t.moveJobs)
