@@ -3,6 +3,7 @@ package query
 import (
 	"cmp"
 	"context"
+	"math"
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -105,15 +106,16 @@ func (p *parser) accumulator(at *place, name string, v doc.Raw) (*Accumulator, e
 	if len(it.Key()) == 0 || it.Key()[0] != '$' {
 		return nil, at.bad(codeNoAccumulator, `expected an accumulator such as {"$sum": "$total"}, not %s`, show(v))
 	}
-	return p.accumulation(at.field(string(it.Key())), string(it.Key()), it.Value())
+	operator := string(it.Key())
+	if it.Value().Kind() == doc.KindArray {
+		return nil, at.field(operator).bad(codeUnary, "%s takes one expression here, not an array of them", clip(operator))
+	}
+	return p.accumulation(at.field(operator), operator, it.Value())
 }
 
 // accumulation reads an accumulator's argument.
 func (p *parser) accumulation(at *place, name string, v doc.Raw) (*Accumulator, error) {
 	op := accumulations[name]
-	if v.Kind() == doc.KindArray {
-		return nil, at.bad(codeUnary, "%s takes one expression here, not an array of them", clip(name))
-	}
 	if op == nil {
 		return nil, at.unknown(codeUnknownGroup, name, "accumulator")
 	}
@@ -284,7 +286,7 @@ func (a *Accumulator) take(m *matcher, t tally) error {
 	return cmp.Or(t.add(&m.eval, a, v, key), m.eval.err)
 }
 
-// ParseAccumulator reads an accumulator by itself: its name, and its argument.
+// ParseAccumulator reads an accumulator of a window: its name, and its argument, which may be an array.
 func ParseAccumulator(name string, v doc.Raw, opts Options) (*Accumulator, error) {
 	p, err := newParser(opts)
 	if err != nil {
@@ -337,4 +339,16 @@ func (s *Sum) AppendValue(dst []byte) doc.Raw {
 	m := newMatcher(doc.EmptyMap(), doc.Meta{}, &s.of.opts)
 	defer m.done()
 	return s.t.value(dst, &m.eval, s.of)
+}
+
+// AppendSlidingValue is AppendValue for a window whose beginning moves. There MongoDB's standard deviation is null
+// with an infinity or a NaN, and the integer 0 for a single number.
+func (s *Sum) AppendSlidingValue(dst []byte) doc.Raw {
+	switch t, ok := s.t.(*deviationTally); {
+	case ok && math.IsNaN(t.squares):
+		return doc.AppendNull(dst)
+	case ok && t.n == 1 && t.less == 0:
+		return doc.AppendInt(dst, 0)
+	}
+	return s.AppendValue(dst)
 }

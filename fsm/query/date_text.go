@@ -112,6 +112,7 @@ var clockLayouts = []string{"", "15:04:05", "15:04", "150405", "1504", "3:04pm",
 // readDate reads a date, a time behind it if there is one, and a time zone.
 func readDate(text string, loc *time.Location) (t time.Time, hasZone bool, err error) {
 	rest := strings.Trim(text, " \t\n\x00\u00a0")
+	rest = strings.Join(strings.FieldsFunc(rest, func(r rune) bool { return r == ' ' || r == '\t' }), " ")
 	if t, err := time.Parse("Mon Jan 2 15:04:05 -07:00 2006", rest); err == nil {
 		return t, true, nil
 	}

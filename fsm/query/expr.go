@@ -100,6 +100,34 @@ func (x *Expression) EvalContext(ctx context.Context, body doc.Raw, meta doc.Met
 	return v, err
 }
 
+// Descent is an expression for the objects within a document. Its field paths and $$CURRENT begin at such an
+// object, while $$ROOT remains the document.
+type Descent struct{ x Expression }
+
+// ParseDescent reads one.
+func ParseDescent(raw doc.Raw, opts Options) (*Descent, error) {
+	p, err := newParser(opts)
+	if err != nil {
+		return nil, err
+	}
+	p.vars = []string{"CURRENT"}
+	root, err := p.expression(nil, raw, 1)
+	if err != nil {
+		return nil, err
+	}
+	return &Descent{Expression{root: root, opts: p.Options}}, nil
+}
+
+// Eval computes the value for an object within a whole document; nil: it has none.
+func (d *Descent) Eval(ctx context.Context, root, current doc.Raw) (doc.Raw, error) {
+	m := newMatcher(root, doc.Meta{}, &d.x.opts)
+	defer m.done()
+	m.eval.ctx = ctx
+	m.eval.set(0, current)
+	v, err := m.eval.run(d.x.root)
+	return bytes.Clone(v), err
+}
+
 // isLiteral says that a value means itself as an expression.
 func isLiteral(v doc.Raw, depth int) bool {
 	switch v.Kind() {

@@ -58,7 +58,7 @@ var calls = strings.Fields(`
 {"$regexMatch":{"input":"$s","regex":"^hello","options":"i"}} {"$regexFind":{"input":"$s","regex":"(w)(x)?(.)"}} {"$regexFindAll":{"input":"$s","regex":"l+"}}
 
 {"$type":["$d"]} {"$isNumber":["$n"]} {"$toBool":["$s"]} {"$toDate":["2026-01-02T03:04:05Z"]} {"$toDecimal":["1.50"]} {"$toDouble":["1.5"]} {"$toInt":["12"]} {"$toInt":[1.9]}
-{"$toLong":["$d"]} {"$toObjectId":["507f1f77bcf86cd799439011"]} {"$toString":["$d"]} {"$toString":[1e21]} {"$toUUID":["c8edabc3-f738-4ca3-b68d-ab92a91478a3"]}
+{"$toLong":["$d"]} {"$toObjectId":["507f1f77bcf86cd799439011"]} {"$toString":["$d"]} {"$toString":[1e21]} {"$toUUID":["c8edabc3-f738-4ca3-b68d-ab92a91478a3"]} {"$toHashedIndexKey":["$d"]}
 {"$convert":{"input":"x","to":"int","onError":"bad"}} {"$convert":{"input":"aGk=","to":{"type":"binData"},"format":"base64"}} {"$convert":{"input":null,"to":"int","onNull":0}}
 
 {"$sum":["$list"]} {"$sum":["$n",1,"x"]} {"$avg":["$list"]} {"$min":["$list"]} {"$max":["$list"]} {"$stdDevPop":["$list"]} {"$stdDevSamp":["$list"]}

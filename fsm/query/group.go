@@ -291,7 +291,9 @@ func (e *evaluator) groupKey(id doc.Raw) []byte {
 func (g *Groups) findKey(key []byte, id doc.Raw) (*group, error) {
 	s := g.slot(key)
 	if s.group != nil {
-		s.group.named(id)
+		if !bytes.Equal(id, s.group.id) && !g.by.Ordered() { // otherwise the first document names the group
+			s.group.named(id)
+		}
 		return s.group, nil
 	}
 	rest := make([]tally, 0, len(g.by.fields)-g.by.sums)

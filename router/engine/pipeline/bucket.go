@@ -20,10 +20,14 @@ func readBucket(p *parser, spec doc.Raw) (stage, error) {
 	if spec.Kind() != doc.KindMap {
 		return nil, bad(40201, `expected a document of groupBy and boundaries, not %s`, show(spec))
 	}
+	keys, err := query.NewKeys(p.env.Query)
+	if err != nil {
+		return nil, err
+	}
 	var by, bounds, other, output doc.Raw
-	err := readOptions(spec, 40197, map[string]func(doc.Raw) error{
+	err = readOptions(spec, 40197, map[string]func(doc.Raw) error{
 		"groupBy":    func(v doc.Raw) error { by = v; return checkBy(v, 40202) },
-		"boundaries": keepParsed(&bounds, p.boundaries),
+		"boundaries": keepParsed(&bounds, func(v doc.Raw) (doc.Raw, error) { return p.boundaries(v, keys) }),
 		"default":    keepParsed(&other, func(v doc.Raw) (doc.Raw, error) { return p.constant(v, 40195) }),
 		"output":     keepKind(&output, doc.KindMap, 40196, "output is a document of accumulators"),
 	})
@@ -38,7 +42,7 @@ func readBucket(p *parser, spec doc.Raw) (stage, error) {
 		return nil, bad(codeMemoryLimit, "groupBy is too long for %d boundaries (compute it in a $set before)", len(list))
 	}
 	lowest, highest := list[0], list[len(list)-1]
-	if other != nil && sameType(other, lowest) && query.Compare(other, lowest) >= 0 && query.Compare(other, highest) < 0 {
+	if other != nil && sameType(other, lowest) && compareBy(keys, other, lowest) >= 0 && compareBy(keys, other, highest) < 0 {
 		return nil, bad(40199, "default lies within the boundaries: %s", show(other))
 	}
 	literal := func(v doc.Raw) doc.Raw { return object("$literal", v) }
@@ -95,7 +99,12 @@ func (p *parser) constant(v doc.Raw, code int32) (doc.Raw, error) {
 	return c, nil
 }
 
-func (p *parser) boundaries(v doc.Raw) (doc.Raw, error) {
+// compareBy compares two values under the collation of keys.
+func compareBy(keys *query.Keys, a, b doc.Raw) int {
+	return bytes.Compare(keys.Append(nil, a), keys.Append(nil, b))
+}
+
+func (p *parser) boundaries(v doc.Raw, keys *query.Keys) (doc.Raw, error) {
 	if v.Kind() != doc.KindArray {
 		return nil, bad(40200, "boundaries is an array of values, not %s", show(v))
 	}
@@ -107,7 +116,7 @@ func (p *parser) boundaries(v doc.Raw) (doc.Raw, error) {
 		}
 		if n := len(all); n > 0 && !sameType(all[n-1], c) {
 			return nil, bad(40193, "all boundaries are of one type, and not %s beside %s", show(c), show(all[n-1]))
-		} else if n > 0 && query.Compare(all[n-1], c) >= 0 {
+		} else if n > 0 && compareBy(keys, all[n-1], c) >= 0 {
 			return nil, bad(40194, "the boundaries must rise, and %s comes behind %s", show(c), show(all[n-1]))
 		}
 		all = append(all, c)
@@ -126,6 +135,7 @@ func sameType(a, b doc.Raw) bool {
 // autoBucket is a $bucketAuto.
 type autoBucket struct {
 	by      *query.Expression
+	keys    *query.Keys
 	group   *query.Grouping
 	buckets int64
 	series  series // nil: boundaries are values of documents
@@ -173,6 +183,9 @@ func readBucketAuto(p *parser, spec doc.Raw) (stage, error) {
 	if b.by, err = query.ParseExpression(by, p.env.Query); err != nil {
 		return nil, err
 	}
+	if b.keys, err = query.NewKeys(p.env.Query); err != nil {
+		return nil, err
+	}
 	if output.Len() == 0 { // unlike in $bucket
 		output = nil
 	}
@@ -186,7 +199,7 @@ func readBucketAuto(p *parser, spec doc.Raw) (stage, error) {
 	return func(env *Env, from Source) Source {
 		s := &buckets{of: b}
 		s.sorted = sortedByKey(env, &each{from, s.withValue}, func(_ context.Context, d doc.Raw) ([]byte, error) {
-			return doc.AppendOrderedKey(nil, valueAt(d, []string{"v"})), nil
+			return b.keys.Append(nil, valueAt(d, []string{"v"})), nil
 		})
 		return s
 	}, nil
@@ -275,7 +288,7 @@ func (b *buckets) fill(ctx context.Context) (doc.Raw, error) {
 		upper = b.of.series.above(most)
 	}
 	for b.next.value != nil {
-		c := query.Compare(b.next.value, upper)
+		c := compareBy(b.of.keys, b.next.value, upper)
 		if b.of.series == nil && c != 0 || b.of.series != nil && c >= 0 {
 			break
 		}

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"bytes"
 	"context"
+	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
 )
@@ -14,8 +15,8 @@ type facet struct {
 }
 
 const (
-	// maxFacets is how many bytes the one document of a $facet may have, as any that is given.
-	maxFacets = 16 << 20
+	// maxFacets is how many bytes the one document of a $facet may have. Later stages must shrink it for a client.
+	maxFacets = 100 << 20
 	// maxFound is how many bytes one document may find in another collection.
 	maxFound = 100 << 20
 )
@@ -57,6 +58,8 @@ func runFacets(ctx context.Context, env *Env, all []facet, input *spool) (doc.Ra
 	if err := input.fill(ctx); err != nil {
 		return nil, err
 	}
+	memory := stageMemory{env: env} // of out, until the next stage's boundary counts it
+	defer memory.free()
 	out := doc.AppendMapHead(nil, len(all))
 	if env.Trace != nil {
 		env.Trace.apart = true
@@ -67,7 +70,10 @@ func runFacets(ctx context.Context, env *Env, all []facet, input *spool) (doc.Ra
 		if err != nil {
 			return nil, err
 		}
-		out = append(doc.AppendString(out, one.name), results...)
+		if err := memory.reserve(len(out) + len(results)); err != nil {
+			return nil, err
+		}
+		out = slices.Concat(out, doc.AppendString(nil, one.name), results)
 	}
 	input.Close()
 	return out, nil

@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/geo"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 )
@@ -14,6 +15,7 @@ import (
 type geoNear struct {
 	distance, location []string // paths; nil: none
 	multiplier         float64
+	inRadians          bool
 }
 
 // maxOutputNames is how many names the path of an output field has at most, as in MongoDB.
@@ -65,9 +67,11 @@ func readGeoNear(p *parser, spec doc.Raw) (stage, error) {
 	if center, _ := doc.Field(search, "near"); center.Kind() != doc.KindMap && center.Kind() != doc.KindArray {
 		return nil, bad(5860401, "near is a GeoJSON Point or a pair of numbers, not %s", show(center))
 	}
-	if _, err := query.ParseGeoNear(search); err != nil {
+	near, err := query.ParseGeoNear(search)
+	if err != nil {
 		return nil, err
 	}
+	g.inRadians = near.Spherical && !near.GeoJSON
 	p.rankBy(scan.GeoNear, search)
 	p.pushed, p.annotate = pushSort, g.annotate // a later $match or $sort may read the new fields
 	return nil, nil
@@ -128,8 +132,12 @@ func outputPath(name string, to *[]string, code int32) func(doc.Raw) error {
 func (g *geoNear) annotate(_ context.Context, d doc.Raw) (doc.Raw, error) {
 	body, meta := query.SplitMeta(d)
 	distance, _ := doc.Field(meta, "geoNearDistance")
-	if g.multiplier != 1 {
-		distance = doc.AppendFloat(nil, floatOf(distance)*g.multiplier)
+	if g.multiplier != 1 || g.inRadians {
+		length := floatOf(distance)
+		if g.inRadians { // MongoDB converts from meters, which can change the last digit
+			length = float64(length*geo.EarthRadius) / geo.EarthRadius
+		}
+		distance = doc.AppendFloat(nil, length*g.multiplier)
 		meta = SetField(meta, "geoNearDistance", distance)
 	}
 	if g.distance != nil {

@@ -34,7 +34,7 @@ type joining struct {
 	reduces bool              // the shards would sort, limit, count or group the partners
 	alone   int               // how many documents run steps with a query of their own before batches begin
 
-	searches int // 1 if the first of the steps is a search, which must stay first
+	searches int // 1 if the first of the steps is a search or $documents, which must stay first
 }
 
 type variable struct {
@@ -105,7 +105,7 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 		if len(j.let) == 0 && !hasLocal {
 			j.own = one
 		}
-		if one != nil && (one.ask.Meta || one.fused) {
+		if one != nil && (one.ask.Meta || one.fused || one.start != nil) {
 			j.searches = 1
 		}
 		if j.reduces = one == nil || one.pushed > pushMatch; j.reduces {

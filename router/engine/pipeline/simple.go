@@ -334,19 +334,31 @@ func (l *list) Close()        { l.it, l.size = doc.Iter{}, 0 }
 func readRedact(p *parser, spec doc.Raw) (stage, error) {
 	options := p.env.Query
 	options.Let = Merged(object("KEEP", "keep", "PRUNE", "prune", "DESCEND", "descend"), options.Let)
-	x, err := query.ParseExpression(spec, options)
-	if err != nil {
+	var r redaction
+	var err error
+	if r.top, err = query.ParseExpression(spec, options); err != nil {
 		return nil, err
 	}
-	return making(func(ctx context.Context, d doc.Raw) (doc.Raw, error) { return redact(ctx, x, d) }), nil
+	if r.inner, err = query.ParseDescent(spec, options); err != nil {
+		return nil, err
+	}
+	return making(func(ctx context.Context, d doc.Raw) (doc.Raw, error) {
+		v, err := r.top.EvalContext(ctx, d, doc.Meta{})
+		if err != nil {
+			return nil, err
+		}
+		return r.apply(ctx, v, d, d)
+	}), nil
 }
 
-// redact is what a document shows; nil: nothing.
-func redact(ctx context.Context, x *query.Expression, d doc.Raw) (doc.Raw, error) {
-	v, err := x.EvalContext(ctx, d, doc.Meta{})
-	if err = cmp.Or(err, ctx.Err()); err != nil {
-		return nil, err
-	}
+// redaction is the expression of a $redact, for a document and for the objects within it.
+type redaction struct {
+	top   *query.Expression
+	inner *query.Descent
+}
+
+// apply returns what an object d of the document root shows if the expression has the value v; nil: nothing.
+func (r *redaction) apply(ctx context.Context, v, root, d doc.Raw) (doc.Raw, error) {
 	switch verdict, _ := v.Str(); verdict {
 	case "keep":
 		return d, nil
@@ -359,7 +371,7 @@ func redact(ctx context.Context, x *query.Expression, d doc.Raw) (doc.Raw, error
 	n := 0
 	var out []byte
 	for it := d.Iter(); it.Next(); {
-		v, err := redactValue(ctx, x, it.Value())
+		v, err := r.value(ctx, root, it.Value())
 		if err != nil {
 			return nil, err
 		}
@@ -371,14 +383,18 @@ func redact(ctx context.Context, x *query.Expression, d doc.Raw) (doc.Raw, error
 	return append(doc.AppendMapHead(nil, n), out...), nil
 }
 
-func redactValue(ctx context.Context, x *query.Expression, v doc.Raw) (doc.Raw, error) {
+func (r *redaction) value(ctx context.Context, root, v doc.Raw) (doc.Raw, error) {
 	switch v.Kind() {
 	case doc.KindMap:
-		return redact(ctx, x, v)
+		verdict, err := r.inner.Eval(ctx, root, v)
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return nil, err
+		}
+		return r.apply(ctx, verdict, root, v)
 	case doc.KindArray:
 		var kept []doc.Raw
 		for it := v.Iter(); it.Next(); {
-			e, err := redactValue(ctx, x, it.Value())
+			e, err := r.value(ctx, root, it.Value())
 			if err != nil {
 				return nil, err
 			}

@@ -62,6 +62,9 @@ func readWindows(p *parser, spec doc.Raw) (stage, error) {
 	err := readOptions(spec, 40415, map[string]func(doc.Raw) error{
 		"partitionBy": p.keepExpression(&w.partition),
 		"sortBy": func(v doc.Raw) (err error) {
+			if v.IsNull() {
+				return nil
+			}
 			if v.Kind() != doc.KindMap {
 				return bad(14, "sortBy is a document such as {\"age\": 1}, not %s", show(v))
 			}
@@ -503,7 +506,7 @@ func slide(a *query.Accumulator, p *partition, around []window) field {
 			return nil, err
 		}
 		before := backBytes
-		value = sum.AppendValue(value[:0])
+		value = sum.AppendSlidingValue(value[:0])
 		backBytes = back.Size() + cap(value)
 		return value, p.charge(backBytes - before)
 	}

@@ -240,7 +240,9 @@ func readSlope(w *windows, p *parser, name string, arg doc.Raw, f frame, bounded
 				for first <= last && !isNumber(values[first]) {
 					first++
 				}
-				if first <= last {
+				if first == last && unit != 0 { // the division by the unit makes it a double
+					out[i] = doc.AppendFloat(nil, 0)
+				} else if first <= last {
 					out[i], err = total.of(array(areas[first+1:w.to]), nil)
 				}
 			} else if first < last && query.Compare(p.at(first), p.at(last)) != 0 && isNumber(values[first]) && isNumber(values[last]) {
@@ -269,28 +271,18 @@ func readCovariance(_ *windows, p *parser, name string, arg doc.Raw, f frame, _ 
 			return nil, err
 		}
 		out := make([]doc.Raw, len(around))
+		var sum query.Covariance
+		var done window
 		for i, w := range around {
+			if w.from != done.from { // a window that only grows is not read again
+				sum, done = query.Covariance{}, window{w.from, w.from}
+			}
+			for ; done.to < w.to; done.to++ {
+				sum.Add(values[done.to])
+			}
+			out[i] = sum.Value(name == "$covarianceSamp")
 			if err := ctx.Err(); err != nil {
 				return nil, err
-			}
-			n, meanX, meanY, sum := 0.0, 0.0, 0.0, 0.0 // Welford's way
-			for _, v := range values[w.from:w.to] {
-				a, _ := doc.Element(v, 0)
-				b, _ := doc.Element(v, 1)
-				if v.Kind() != doc.KindArray || v.Len() != 2 || !isNumber(a) || !isNumber(b) {
-					continue
-				}
-				n++
-				dx := floatOf(a) - meanX
-				meanX += dx / n
-				meanY += (floatOf(b) - meanY) / n
-				sum += dx * (floatOf(b) - meanY)
-			}
-			if name == "$covarianceSamp" {
-				n--
-			}
-			if n > 0 {
-				out[i] = doc.AppendFloat(nil, sum/n)
 			}
 		}
 		return out, nil

@@ -77,6 +77,20 @@ func readOut(p *parser, spec doc.Raw) (stage, error) {
 	}, nil
 }
 
+// withoutDefaultNew removes {"new": "$$ROOT"} from the variables of a $merge, which has that one anyway.
+func withoutDefaultNew(let doc.Raw) doc.Raw {
+	if textOf(let, "new") != "$$ROOT" {
+		return let
+	}
+	var others []any
+	for it := let.Iter(); it.Next(); {
+		if string(it.Key()) != "new" {
+			others = append(others, string(it.Key()), it.Value())
+		}
+	}
+	return object(others...)
+}
+
 func readMerge(p *parser, spec doc.Raw) (stage, error) {
 	m := &Merging{On: []string{doc.FieldID}, Matched: "merge", Missing: "insert"}
 	into := spec
@@ -86,7 +100,7 @@ func readMerge(p *parser, spec doc.Raw) (stage, error) {
 		err := readOptions(withoutNulls(spec, "let", "whenNotMatched"), 40415, map[string]func(doc.Raw) error{
 			"into": keep(&into),
 			"on":   m.readOn,
-			"let":  keepParsed(&let, p.readLet),
+			"let":  keepParsed(&let, func(v doc.Raw) ([]variable, error) { return p.readLet(withoutDefaultNew(v)) }),
 			"whenMatched": func(v doc.Raw) error {
 				if v.Kind() == doc.KindArray {
 					m.Matched, m.Update = "pipeline", v
