@@ -49,6 +49,8 @@ const (
 	// protection (protection.go). An erasure ends older transactions (erasure.go). Several drops can be one change (dropall.go).
 	// A transaction's scan has one participant in each shard group (txn.Range.Group), and may have a filter.
 	// Users and roles have what MongoDB's need (mongoaccess.go).
+	// Top-level field names can begin with $, a unique index takes larger arrays, and a time series sorts the fields
+	// of its metaField (timeseries.go).
 	Level5 Level = 5
 
 	// LatestLevel is the newest level that this build reads.
