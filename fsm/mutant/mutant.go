@@ -177,6 +177,7 @@ const (
 	SearchListEndless    Name = "search-list-endless"    // a search is validated by the list of written rows, however far back that reaches
 	LookListEndless      Name = "look-list-endless"      // a list that begins later passes for complete
 	KeyRemembered        Name = "key-remembered"         // what is remembered of an index's key stays when documents get or lose it
+	EmptyWalkUnseen      Name = "empty-walk-unseen"      // a query does not depend on an index of which it needs no key
 	JointTraitsOfFirst   Name = "joint-traits-of-first"  // a look at several groups plans by the traits of the first
 	JointUnmerged        Name = "joint-unmerged"         // a look at several groups gives index entries group by group
 	ColumnsForwardOnly   Name = "columns-forward-only"   // a read takes a later column as it is

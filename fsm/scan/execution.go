@@ -137,6 +137,9 @@ func (x *execution) run(ctx context.Context) (err error) {
 	if !indexed && q.Keys == nil && !x.inColumns && !x.useScanCache() {
 		return x.err
 	}
+	if err := x.dependOnEmptyWalks(); err != nil {
+		return err
+	}
 	switch {
 	case q.countsAll():
 		x.out.Count, _, err = x.storage.Count(0)

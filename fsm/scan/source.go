@@ -292,6 +292,23 @@ func (x *execution) walk(ctx context.Context, i int, fn func(fsm.IndexEntry) (mo
 	return err
 }
 
+// dependOnEmptyWalks adds the indexes of the scans without keys to an optimistic read set. Conditions such as
+// {n: {$all: [1, 2]}} exclude each other only while no document has an array, and validation compares the traits
+// of just those indexes of which something was read.
+func (x *execution) dependOnEmptyWalks() error {
+	for i := range x.Walks {
+		w := &x.Walks[i]
+		if len(w.Keys) > 0 || !x.q.Optimistic || mutant.On(mutant.EmptyWalkUnseen) {
+			continue
+		}
+		err := x.storage.Entries(0, w.Index, index.PointOf(index.Any), false, func(fsm.IndexEntry) bool { return false })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // walkDense reads many ranges in one pass, with the entries between them. It seeks only past a long gap.
 func (x *execution) walkDense(of *plan.Index, keys []index.Range, visit func(e fsm.IndexEntry, inRange bool) (more bool)) (err error) {
 	for seek := true; seek && err == nil; {

@@ -166,6 +166,34 @@ func TestDependenciesAfterAWrite(t *testing.T) {
 	}
 }
 
+// Conditions that exclude each other leave no range of an index to read, until a document has an array.
+func TestDependenciesOfEmptyRanges(t *testing.T) {
+	c := NewFakeCluster(t, 3, 3)
+	for i, q := range []api.FindRequest{
+		{Filter: Value(t, `{"n":{"$all":[1,2]}}`)},
+		{Filter: Value(t, `{"n":{"$gte":2,"$lte":1}}`), Want: api.WantCount},
+		{Filter: Value(t, `{"n":{"$gte":2,"$lte":1}}`), Sort: Value(t, `{"n":1}`), Limit: 1},
+		{Filter: Value(t, `{"$or":[{"city":"Ems"},{"n":{"$all":[1,2]}}]}`)},
+	} {
+		q.Collection, q.Narrow = fmt.Sprint("items", i), true
+		c.Put("n2", q.Collection, "plain", M{"n": 1})
+		c.CreateIndex(t, q.Collection, By("n"))
+		c.CreateIndex(t, q.Collection, By("city"))
+		_, page, err := c.Find(t.Context(), "n1", &q)
+		if err != nil || !page.Narrow {
+			t.Fatalf("query %d depends on the whole collection: %+v, %v", i, page, err)
+		}
+		c.Put("n2", q.Collection, "array", M{"n": []any{1, 2}})
+		coll, _ := c.Places.View().Collection(q.Collection)
+		mine := api.WriteItem{Op: api.OpPut, ID: "mine", Body: Value(t, `{}`)}
+		part := api.TxnCollection{Name: coll.Name, Number: uint32(coll.ID), Searches: page.Searches, Writes: []api.WriteItem{mine}}
+		err = c.Serve("n1", api.KindCommit, &api.CommitRequest{ID: c.RequestID(), Collections: []api.TxnCollection{part}}, new(api.CommitReply))
+		if CodeOf(err) != api.CodeTxnConflict {
+			t.Errorf("query %d has missed the first array: %v", i, err)
+		}
+	}
+}
+
 // slowPeers fails the requests that would not wait a second for their response.
 type slowPeers struct{ router.Peers }
 

@@ -207,7 +207,7 @@ var (
 	droppedSearch   = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchOfDroppedIndex$", seconds: 10}
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
-	dependencies    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestDependenciesAfterAWrite$", seconds: 10}
+	dependencies    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestDependencies(AfterAWrite|OfEmptyRanges)$", seconds: 10}
 	cachedIDs       = catcher{ring: "unit", pkg: "fsm", run: "^TestCachedIDs$|^TestCachedIDsAfterMoves$|^TestScanAfterPartitionLeft$", seconds: 30}
 	followerVotes   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestVoteConfirms$", seconds: 30}
 	windows         = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestScanInWindows$", seconds: 30}
@@ -346,6 +346,7 @@ var table = []row{
 	{mutant.ScanPartlyValidated, "an optimistic scan is validated in its first partition only", smallFinds, `missed an insert`, 3},
 	{mutant.OwnReadUnbound, "after a write, a transaction does not depend on the index ranges that it reads", dependencies, `moves to Bern`, 3},
 	{mutant.LookFailedOnly, "only the groups where something has changed are asked again", smallFinds, `became 1, then`, 3},
+	{mutant.EmptyWalkUnseen, "a query does not depend on an index of which it needs no key", dependencies, `missed the first array`, 1},
 	{mutant.JointTraitsOfFirst, "a look at several groups plans by the traits of the first", smallFinds, `an array in group`, 3},
 	{mutant.JointUnmerged, "a look at several groups gives index entries group by group", smallFinds, `sorted by`, 3},
 	{mutant.ColumnsForwardOnly, "a read takes a later column as it is", columnChanges, `the sums are`, 3},
