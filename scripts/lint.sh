@@ -7,7 +7,7 @@ source scripts/prerequisites.sh
 
 bash scripts/drivers.sh install
 dir=$PWD/bin/drivers
-python=(apps ask compare/orders compare/scale compare/sdks.py compare/text compare/vectors drivers/clients functional suites)
+python=(apps ask compare/orders compare/scale compare/sdks.py compare/text compare/vectors connectors drivers/clients functional suites)
 (
     cd scripts
     "$dir/python/bin/ruff" check --no-cache "${python[@]}"

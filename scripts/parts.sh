@@ -63,7 +63,7 @@ content() (
 
 # options prints the variables that the scripts and the Makefile read, except those that only locate something.
 options() {
-    local places='APPS_DIR|BEANIE|CHROMIUM|CI|.*_TESTS|GO|LLAMA_SERVER|MONGOD|MONGOENGINE|MONGOOSE|PORT|TMPDIR|VERSION|WORKDIR'
+    local places='APPS_DIR|BEANIE|CHROMIUM|CI|DLT_SOURCES|.*_TESTS|GO|LLAMA_SERVER|MONGOD|MONGOENGINE|MONGOOSE|PORT|TMPDIR|VERSION|WORKDIR'
     # shellcheck disable=SC2016 # the $ are the pattern's
     git grep -ohE '\$\{[A-Z_]+:?[-+=]|\$\((if|or) \$\([A-Z_]+|^[A-Z_]+ \?=' -- 'scripts/*.sh' Makefile |
         grep -oE '[A-Z_]+' | grep -vxE "$places" | sort -u

@@ -233,6 +233,12 @@ part_apps() {
     make apps
 }
 
+# MongoDB's connectors for analytics and pipelines, while a node is killed (APPS=a,b selects)
+part_connectors() {
+    need python3 java mvn setpriv
+    bash scripts/apps.sh connectors
+}
+
 # the test suites of MongoEngine, Beanie and Mongoose, on MongoDB and on idb
 part_suites() {
     need_node22
