@@ -45,6 +45,14 @@ part_ycsb() {
     MONGOD=$MONGOD WORKLOAD=ycsb scripts/compare/orders.sh
 }
 
+# Apache Spark reads ORDERS documents in parallel partitions, beside MongoDB (MONGOD)
+part_spark() {
+    need python3 java mvn
+    need_mongod
+    APPS=spark INSTALL_ONLY=1 bash scripts/apps.sh connectors
+    SPARK=${APPS_DIR:-bin}/connectors/spark MONGOD=$MONGOD WORKLOAD=spark ORDERS=${ORDERS:-1000000} scripts/compare/orders.sh
+}
+
 # 500 generated operations, ranked by their time over MongoDB's (MONGOD)
 part_shapes() {
     need_mongod

@@ -11,14 +11,20 @@ from itertools import count
 
 from pymongo.errors import PyMongoError
 
-from . import native, posts, report, steps, ycsb
+from . import native, posts, report, spark, steps, ycsb
 from .clusters import Cluster, Idb, MongoDB, Release
 from .settings import ComparisonError, Settings, from_environment
 from .trial import Kind, Step, Trial
 from .turns import Turns
 
 IDLE_CORES = 0.15
-WORKLOADS = {"orders": steps.WORKLOAD, "posts": posts.WORKLOAD, "ycsb": ycsb.WORKLOAD, "native": native.WORKLOAD}
+WORKLOADS = {
+    "orders": steps.WORKLOAD,
+    "posts": posts.WORKLOAD,
+    "ycsb": ycsb.WORKLOAD,
+    "native": native.WORKLOAD,
+    "spark": spark.WORKLOAD,
+}
 SYSTEMS: dict[str, type[Cluster]] = {"mongodb": MongoDB, "release": Release, "idb": Idb}
 
 

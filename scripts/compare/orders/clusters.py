@@ -48,7 +48,7 @@ class Cluster(ABC):
     def cpu_seconds(self) -> float:
         """Returns the CPU time that all servers have used. Unlike /proc, it resolves short steps."""
         self._check_running()
-        return sum(time.clock_gettime(_cpu_clock(server.pid)) for server in self._servers)
+        return sum(time.clock_gettime(cpu_clock(server.pid)) for server in self._servers)
 
     def resident_mib(self) -> list[int]:
         self._check_running()
@@ -205,7 +205,7 @@ class Release(Idb):
         super().__init__(replace(settings, idb=settings.release), stack)
 
 
-def _cpu_clock(pid: int) -> int:
+def cpu_clock(pid: int) -> int:
     clock = ctypes.c_int()
     if code := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
         raise OSError(code, os.strerror(code))

@@ -26,6 +26,7 @@ class Settings:
     release: str
     load: str
     ycsb: str
+    spark: str
     init_args: list[str]
     node_args: list[str]
     profile: list[str]  # names of steps
@@ -49,6 +50,7 @@ def from_environment() -> Settings:
         release=_text("RELEASE"),
         load=_text("LOAD", str(workdir / "bin/load")),
         ycsb=str(workdir / "bin/ycsb"),
+        spark=_text("SPARK"),
         init_args=shlex.split(_text("INIT_ARGS")),
         node_args=shlex.split(_text("NODE_ARGS")),
         profile=_text("PROFILE").split(),
