@@ -13,7 +13,7 @@ python=(apps ask compare/orders compare/scale compare/sdks.py compare/text compa
     "$dir/python/bin/ruff" check --no-cache "${python[@]}"
     "$dir/python/bin/ruff" format --no-cache --diff "${python[@]}"
     "$dir/python/bin/mypy" --cache-dir "$dir/mypy"
-    "$dir/node_modules/.bin/biome" ci --error-on-warnings apps suites
+    "$dir/node_modules/.bin/biome" ci --error-on-warnings apps connectors suites
 )
 if command -v mvn >/dev/null || [ -n "${CI:-}" ]; then
     cp -r scripts/apps/spring "$dir"

@@ -233,9 +233,10 @@ part_apps() {
     make apps
 }
 
-# MongoDB's connectors for analytics and pipelines, while a node is killed (APPS=a,b selects)
+# Spark, dlt, Kafka Connect, Trino and Compass, while a node is killed (APPS=a,b selects)
 part_connectors() {
     need python3 java mvn setpriv
+    need_chromium
     bash scripts/apps.sh connectors
 }
 
