@@ -32,6 +32,7 @@ log.levels-file=etc/log.properties
 """)
 Path("etc/log.properties").write_text("Bootstrap=ERROR\nio=ERROR\norg=ERROR\n")
 java = [f"{installation}/bin/java", *java_options(uri), "-Xmx2G", "-Dconfig=etc/config.properties"]
+java.append("-Djdk.attach.allowAttachSelf=true")  # as in Trino's own jvm.config
 server = start_server(*java, "-cp", f"{installation}/opt/trino-server/lib/*", "io.trino.server.TrinoServer")
 connection = trino.dbapi.connect("127.0.0.1", int(port), user="check", catalog="idb", schema=db_name)
 
