@@ -7,13 +7,13 @@ source scripts/prerequisites.sh
 
 bash scripts/drivers.sh install
 dir=$PWD/bin/drivers
-python=(apps ask compare/orders compare/scale compare/sdks.py compare/text compare/vectors drivers/clients functional suites)
+python=(apps ask compare/orders compare/scale compare/sdks.py compare/text compare/vectors connectors drivers/clients functional suites)
 (
     cd scripts
     "$dir/python/bin/ruff" check --no-cache "${python[@]}"
     "$dir/python/bin/ruff" format --no-cache --diff "${python[@]}"
     "$dir/python/bin/mypy" --cache-dir "$dir/mypy"
-    "$dir/node_modules/.bin/biome" ci --error-on-warnings apps suites
+    "$dir/node_modules/.bin/biome" ci --error-on-warnings apps connectors suites
 )
 if command -v mvn >/dev/null || [ -n "${CI:-}" ]; then
     for app in spring java-3; do

@@ -234,6 +234,13 @@ part_apps() {
     make apps
 }
 
+# Spark, dlt, Kafka Connect, Trino and Compass, while a node is killed (APPS=a,b selects)
+part_connectors() {
+    need python3 java mvn setpriv
+    need_chromium
+    bash scripts/apps.sh connectors
+}
+
 # the test suites of MongoEngine, Beanie and Mongoose, on MongoDB and on idb
 part_suites() {
     need_node22
