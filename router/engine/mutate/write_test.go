@@ -77,7 +77,7 @@ func TestWriteRefusals(t *testing.T) {
 		{api.WriteItem{Op: api.OpUpdate, ID: "u17"}, api.CodeBadUpdate, "no operators"},
 		{api.WriteItem{Op: api.OpPut, ID: "u17"}, api.CodeBadDocument, "no document"},
 		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: Body(t, []int{1})}, api.CodeBadDocument, "users/u17: "},
-		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: Body(t, M{"$secret": 1})}, api.CodeBadDocument, "$secret"},
+		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: Body(t, M{"$set": 1})}, api.CodeBadDocument, "$set"},
 		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: Body(t, M{"b": strings.Repeat("x", 70<<10)})}, api.CodeDocumentTooLarge, "users/u17: "},
 		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: nested(110)}, api.CodeTooDeep, "nested deeper"},
 		{api.WriteItem{Op: api.OpPut, ID: "", Body: doc}, api.CodeBadID, "users: the document ID is empty"},

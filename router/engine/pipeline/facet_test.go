@@ -11,9 +11,9 @@ func TestFacetTooLarge(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	from := p.Over(listOf(fromJSON(t, `[{"pad":"`+strings.Repeat("x", 10<<20)+`"}]`)))
+	from := p.Over(listOf(fromJSON(t, `[{"pad":"`+strings.Repeat("x", 51<<20)+`"}]`)))
 	defer from.Close()
-	if _, err := from.Next(t.Context()); err == nil || !strings.Contains(err.Error(), "more than 16 MiB") {
-		t.Errorf("20 MiB: %v", err)
+	if _, err := from.Next(t.Context()); err == nil || !strings.Contains(err.Error(), "more than 100 MiB") {
+		t.Errorf("102 MiB: %v", err)
 	}
 }
