@@ -133,13 +133,13 @@ func TestPlanReadsEveryDocumentOnce(t *testing.T) {
 
 func TestUpChecksTheNumberOfUniqueValues(t *testing.T) {
 	f := newFixture(t, 1)
-	many := `- update: {collection: "@.users", update: [{$set: {name: {$range: [0, 1500]}}}]}`
+	many := `- update: {collection: "@.users", update: [{$set: {name: {$range: [0, 100001]}}}]}`
 	before := f.contents()
-	f.fails(f.up(f.files(many, `- createIndex: {collection: "@.users", fields: [name], unique: true}`)), api.CodeBadIndex, "more than 1000 values")
+	f.fails(f.up(f.files(many, `- createIndex: {collection: "@.users", fields: [name], unique: true}`)), api.CodeBadIndex, "more than 100000 values")
 	f.unchanged(before)
 	f.index(client.Index{Fields: []string{"name"}, Unique: true})
 	before = f.contents()
-	f.fails(f.up(f.files(increment, many)), api.CodeBadDocument, "more than 1000 values")
+	f.fails(f.up(f.files(increment, many)), api.CodeBadDocument, "more than 100000 values")
 	f.unchanged(before)
 }
 
