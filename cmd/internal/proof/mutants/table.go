@@ -143,7 +143,7 @@ var (
 	moves           = catcher{ring: "unit", pkg: "fsm", run: "^TestMoves$", seconds: 30}
 	moveBatches     = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestMoveBatchBesideWritesAndAStop$", seconds: 10}
 	movesSearch     = catcher{ring: "unit", pkg: "fsm", run: "^TestMoveBesideSearch$", seconds: 10}
-	scanFilters     = catcher{ring: "unit", pkg: "fsm", run: "^TestFilteredRange", seconds: 10}
+	scanFilters     = catcher{ring: "unit", pkg: "fsm", run: "^TestFilteredRangeValidation$|^TestFilteredRangeLocks$", seconds: 10}
 	scanLocks       = catcher{ring: "unit", pkg: "fsm", run: "^TestGroupRangeLocks$", seconds: 10}
 	scanMoves       = catcher{ring: "unit", pkg: "fsm", run: "^TestGroupRangeBesideMoves$", seconds: 10}
 	scanAttempts    = catcher{ring: "unit", pkg: "router/engine/commit", run: "^TestScanIgnoresEarlierVotes$", seconds: 10}
@@ -207,7 +207,7 @@ var (
 	droppedSearch   = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchOfDroppedIndex$", seconds: 10}
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
-	dependencies    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestDependencies(AfterAWrite|OfEmptyRanges)$", seconds: 10}
+	dependencies    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestDependenciesAfterAWrite$|^TestDependenciesOfEmptyRanges$", seconds: 10}
 	cachedIDs       = catcher{ring: "unit", pkg: "fsm", run: "^TestCachedIDs$|^TestCachedIDsAfterMoves$|^TestScanAfterPartitionLeft$", seconds: 30}
 	followerVotes   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestVoteConfirms$", seconds: 30}
 	windows         = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestScanInWindows$", seconds: 30}
