@@ -25,6 +25,10 @@ use_released testdata/conformance cmd/internal/proof/conformance/adapter client/
 # The Go adapter takes its test plugin from a package of the server, whose path is not public.
 adapter=cmd/internal/proof/conformance/adapter/operations.go
 sed 's|router/wasm/wasmtest|router/feature/plugins/wasm/wasmtest|' "$released/$adapter" >"$tree/$adapter"
+# One scenario expects the rejection of a top-level name with $. Only reserved ones are rejected now.
+scenario=testdata/conformance/documents.json
+# shellcheck disable=SC2016 # the $ are the names'
+sed 's|"\$bad"|"$set"|' "$released/$scenario" >"$tree/$scenario"
 CLIENTS=$clients bash "$tree/scripts/sdks.sh" setup conformance
 
 [ "$clients" != go ] || exit 0
