@@ -9613,6 +9613,25 @@ func (m *TxnDocument) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *TxnFilter) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = msgp.AppendBytes(dst, m.Condition)
+	return dst
+}
+
+func (m *TxnFilter) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *TxnFilter) decode(r *reader) {
+	outer := r.open()
+	m.Condition = r.bytes()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *TxnInfo) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 13)
 	dst = m.ID.AppendTo(dst)
@@ -9801,7 +9820,7 @@ func (m *TxnPart) decode(r *reader) {
 func (m *TxnRange) AppendTo(dst []byte) []byte {
 	n := 4
 	switch {
-	case len(m.Filter) != 0:
+	case m.Filter != nil:
 		n = 5
 	}
 	dst = appendArray(dst, n)
@@ -9812,7 +9831,11 @@ func (m *TxnRange) AppendTo(dst []byte) []byte {
 	if n == 4 {
 		return dst
 	}
-	dst = msgp.AppendBytes(dst, m.Filter)
+	if m.Filter == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Filter.AppendTo(dst)
+	}
 	return dst
 }
 
@@ -9828,7 +9851,12 @@ func (m *TxnRange) decode(r *reader) {
 	m.From = r.id()
 	m.To = r.id()
 	m.At = r.uint64()
-	m.Filter = r.bytes()
+	if r.skipNil() {
+		m.Filter = nil
+	} else {
+		m.Filter = new(TxnFilter)
+		m.Filter.decode(r)
+	}
 	r.close(outer)
 }
 

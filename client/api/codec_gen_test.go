@@ -239,6 +239,7 @@ func everyMessage() []Message {
 		new(TxnAbortRequest),
 		new(TxnCollection),
 		new(TxnDocument),
+		new(TxnFilter),
 		new(TxnInfo),
 		new(TxnList),
 		new(TxnListRequest),

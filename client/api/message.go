@@ -307,8 +307,12 @@ type TxnRange struct {
 	Prefix   string `wire:"shared"`
 	From, To string `wire:"id,shared"`
 	At       uint64
-	// Filter is FindPage.Filter of the query that has read the range.
-	Filter []byte `wire:"shared,optional"`
+	Filter   *TxnFilter `wire:"optional"` // nil: the range depends on all its documents
+}
+
+// TxnFilter narrows a TxnRange to the documents that can match its query.
+type TxnFilter struct {
+	Condition []byte `wire:"shared"` // FindPage.Filter
 }
 
 // TxnSearch is a part of an index that a transaction has searched at At: the keys from From up to,

@@ -229,7 +229,7 @@ func TestGuardedCommitReads(t *testing.T) {
 		if router.CodeOf(hit) != api.CodeTxnConflict || router.CodeOf(miss) != api.CodeTxnConflict || strings.Contains(hit.Error(), "secret") {
 			t.Errorf("ranges tell hidden IDs: %v; %v", hit, miss)
 		}
-		filtered := api.TxnCollection{Ranges: []api.TxnRange{{At: before, Filter: c.value(`{"owner":"nobody"}`)}}}
+		filtered := api.TxnCollection{Ranges: []api.TxnRange{{At: before, Filter: &api.TxnFilter{Condition: c.value(`{"owner":"nobody"}`)}}}}
 		if err := commit(filtered); router.CodeOf(err) != api.CodeTxnConflict {
 			t.Errorf("a filter tells hidden values: %v", err)
 		}

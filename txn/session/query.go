@@ -262,7 +262,10 @@ func (cur *Cursor) dependLocked() error {
 	op, at := c.op(cur.op, ""), uint64(tx.readAt)
 	var ranges []api.TxnRange
 	if !page.Named {
-		covered := api.TxnRange{Prefix: cur.req.Prefix, From: cur.req.After, At: at, Filter: slices.Clone(page.Filter)}
+		covered := api.TxnRange{Prefix: cur.req.Prefix, From: cur.req.After, At: at}
+		if len(page.Filter) > 0 {
+			covered.Filter = &api.TxnFilter{Condition: slices.Clone(page.Filter)}
+		}
 		if len(cur.req.Sort) == 0 && !page.Ranked && len(page.Docs)+len(page.Cursor) > 0 {
 			covered.To = cur.last
 		}
@@ -272,7 +275,7 @@ func (cur *Cursor) dependLocked() error {
 		ranges = append(ranges, api.TxnRange{From: id, To: id, At: at})
 	}
 	for _, r := range ranges {
-		if err := tx.growLocked(op, 1, len(r.Prefix)+len(r.From)+len(r.To)+len(r.Filter)+16); err != nil {
+		if err := tx.growLocked(op, 1, len(r.Prefix)+len(r.From)+len(r.To)+len(page.Filter)+16); err != nil {
 			return err
 		}
 		c.ranges = append(c.ranges, r)

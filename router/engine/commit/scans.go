@@ -44,11 +44,11 @@ func (t *Transaction) addRange(p placement.PartitionID, r txn.Range) {
 // filterOf returns the filter by which the shard groups validate a range. Without one, any write into it conflicts.
 func (t *Transaction) filterOf(v *placement.View, r *api.TxnRange) string {
 	isSingle := r.From != "" && r.From == r.To
-	if len(r.Filter) == 0 || len(r.Filter) > txn.MaxFilterBytes || isSingle || t.filters == maxFilters || v.Level < placement.Level5 {
+	if r.Filter == nil || len(r.Filter.Condition) > txn.MaxFilterBytes || isSingle || t.filters == maxFilters || v.Level < placement.Level5 {
 		return ""
 	}
 	t.filters++
-	return string(r.Filter)
+	return string(r.Filter.Condition)
 }
 
 // HasScanned reports whether the transaction depends on every partition, besides its Parts.
