@@ -33,8 +33,11 @@ const (
 var rightNames = []struct {
 	right Rights
 	name  string
-}{{RightRead, "read"}, {RightWrite, "write"}, {RightManage, "manage"}, {RightOperate, "operate"}, {RightUsers, "users"}, {RightMonitor, "monitor"}, {RightAudit, "audit"}, {RightProvision, "provision"}, {RightReplicate, "replicate"}, {RightExecute, "execute"},
-	{RightInsert, "insert"}}
+}{
+	{RightRead, "read"}, {RightWrite, "write"}, {RightManage, "manage"}, {RightOperate, "operate"},
+	{RightUsers, "users"}, {RightMonitor, "monitor"}, {RightAudit, "audit"}, {RightProvision, "provision"},
+	{RightReplicate, "replicate"}, {RightExecute, "execute"}, {RightInsert, "insert"},
+}
 
 // AllRights are the rights one by one.
 func AllRights() (all []Rights) {
@@ -65,7 +68,8 @@ func ParseRights(s string) (r Rights, err error) {
 			return n.name == strings.TrimSpace(name)
 		})
 		if i < 0 {
-			return 0, fmt.Errorf("unknown permission %q (use read, insert, write, manage, operate, users, monitor, audit, provision, replicate or execute)", strings.TrimSpace(name))
+			return 0, fmt.Errorf("unknown permission %q (use read, insert, write, manage, operate, users, "+
+				"monitor, audit, provision, replicate or execute)", strings.TrimSpace(name))
 		}
 		r |= rightNames[i].right
 	}
