@@ -163,7 +163,7 @@ func decodeIndexSet(row []byte) (*indexSet, error) {
 			break
 		}
 		var err error
-		if x.Index, err = index.New(&spec); err != nil {
+		if x.Index, err = index.Shared(&spec); err != nil {
 			return nil, fmt.Errorf("fsm: index %d: %w: %w", x.id, err, ErrDamaged)
 		}
 		s.list = append(s.list, x)
@@ -263,7 +263,7 @@ func (a *applier) setIndexes(c *SetIndexes) error {
 			list = append(list, x)
 			continue
 		}
-		x, err := index.New(&d.Spec)
+		x, err := index.Shared(&d.Spec)
 		if err != nil {
 			return fmt.Errorf("index %d of collection %d: %w: %w", d.ID, c.Collection, err, ErrDamaged)
 		}

@@ -232,3 +232,15 @@ func TestDiscardBesideLateRows(t *testing.T) {
 		t.Errorf("%d bytes of rows are left: %v", len(rows), err)
 	}
 }
+
+func TestGroupsShareDefinitions(t *testing.T) {
+	a, b := indexedGroups(t)
+	other := api.IndexSpec{Name: "n", Fields: []api.IndexField{{Path: "n"}}, Sparse: true}
+	a.do(Command{SetIndexes: &SetIndexes{Collection: 2, At: 1, Indexes: []IndexDefinition{{ID: 2, Spec: other}}}})
+	_, first := a.view.Load().indexed(1)
+	_, equal := b.view.Load().indexed(1)
+	_, sparse := a.view.Load().indexed(2)
+	if first.Index != equal.Index || first.Spec().Sparse || !sparse.Spec().Sparse {
+		t.Errorf("definitions at %p, %p and %p", first.Index, equal.Index, sparse.Index)
+	}
+}
