@@ -11,17 +11,19 @@ import (
 const minHeadroom = 32 << 20
 
 // gcPercent is GOGC for a live heap. Go's default lets a heap double, but a large one consists mostly of
-// caches, which would then take twice their configured size.
-func gcPercent(live uint64) int {
-	return int(min(max(100*minHeadroom/max(live, 1), 33), 400))
+// caches, which would then take twice their configured size. The time of a collection follows the scanned
+// bytes, which have pointers, as those of a large catalog do. So the heap may grow by that many.
+func gcPercent(live, scanned uint64) int {
+	headroom := max(minHeadroom, min(scanned, live))
+	return int(min(max(100*headroom/max(live, 1), 33), 400))
 }
 
 var startPacing = sync.OnceFunc(func() { paceGC(struct{}{}) })
 
 // paceGC applies gcPercent now and after every garbage collection.
 func paceGC(struct{}) {
-	live := []runtimemetrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	runtimemetrics.Read(live)
-	debug.SetGCPercent(gcPercent(live[0].Value.Uint64()))
+	heap := []runtimemetrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}
+	runtimemetrics.Read(heap)
+	debug.SetGCPercent(gcPercent(heap[0].Value.Uint64(), heap[1].Value.Uint64()))
 	runtime.AddCleanup(new(*byte), paceGC, struct{}{})
 }
