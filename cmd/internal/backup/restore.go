@@ -5,12 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
-	"time"
-
-	"golang.org/x/sync/errgroup"
+	"sync"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -98,12 +95,6 @@ func LeftOut(collection string) bool {
 // when is a moment for people, who may give it as --at again.
 func when(t client.Timestamp) string { return t.Time().UTC().Format("2006-01-02T15:04:05.000Z") }
 
-const (
-	putDocuments = 1000
-	putBytes     = 2 << 20
-	putsAtOnce   = 4
-)
-
 // Restore writes a moment of the backups into a cluster. It verifies all files that it needs
 // first, so that nothing is written from a damaged backup.
 func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restored, error) {
@@ -143,13 +134,12 @@ func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restor
 		return nil, err
 	}
 	r := &restoring{RestoreOptions: o, store: s, to: to, out: &Restored{At: p.at, Incomplete: p.incomplete}, exists: map[string]bool{}}
+	r.reading = new(sync.Mutex)
 	if err := r.prepare(ctx, p); err != nil {
 		return nil, err
 	}
-	for i := range p.parts {
-		if err := r.collection(ctx, &p.parts[i]); err != nil {
-			return r.out, fmt.Errorf("%s: %w", p.parts[i].Name, err)
-		}
+	if err := r.collections(ctx, p.parts); err != nil {
+		return r.out, err
 	}
 	rejected := r.finish(ctx, p.parts) // as is a reference without its index or its target
 	rejected = errors.Join(rejected, r.plugins(ctx, all))
@@ -180,6 +170,7 @@ type restoring struct {
 	out          *Restored
 	exists       map[string]bool // collections that the cluster had before
 	keepVersions bool
+	reading      *sync.Mutex // held while a collection's files are open, which a store may limit
 }
 
 // prepare checks the cluster before anything is written, and restores its settings.
@@ -299,55 +290,4 @@ func (e *WrongKeyError) Error() string {
 		return "the backup is not encrypted (omit --key-file)"
 	}
 	return fmt.Sprintf("the backup is encrypted for %s, and the key is for %s", e.Want, e.Have)
-}
-
-// documents writes every document of a collection once.
-func (r *restoring) documents(ctx context.Context, p *part) (written int64, err error) {
-	at := r.out.At
-	m, done, err := mergeAll(ctx, r.store, p.files, r.Key, uint64(at))
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, done()) }()
-	whole := ctx
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(putsAtOnce)
-	var batch []*Record
-	size := 0
-	send := func() {
-		if docs := batch; len(docs) > 0 {
-			g.Go(func() error {
-				for began := time.Now(); ; { // whatever became of them, the same documents may be written again
-					err := r.to.Put(ctx, p.Name, docs, r.keepVersions)
-					if err == nil {
-						r.Progress.Records.Add(int64(len(docs)))
-					}
-					if err == nil || !unanswered(ctx, err, began) {
-						return err
-					}
-				}
-			})
-		}
-		batch, size = nil, 0
-	}
-	for err == nil && ctx.Err() == nil {
-		var record *Record
-		if record, err = m.at(uint64(at)); err != nil || record == nil {
-			continue
-		}
-		batch = append(batch, record)
-		written++
-		r.Progress.Bytes.Add(int64(len(record.Body)))
-		if size += len(record.ID) + len(record.Body); len(batch) >= putDocuments || size >= putBytes {
-			send()
-		}
-	}
-	switch {
-	case errors.Is(err, io.EOF):
-		err = nil
-		send()
-	case err == nil: // the restore was ended, or a write has failed
-		err = whole.Err()
-	}
-	return written, errors.Join(g.Wait(), err)
 }
