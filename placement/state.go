@@ -367,15 +367,17 @@ func (s *State) Topology() api.Topology {
 	if s.Collections.live.Len() <= api.MaxTopologyCollections {
 		return s.FullTopology()
 	}
-	t := s.topologyWith(s.Collections.list(listExpanding, 0))
+	t := s.topologyWith(s.Collections.list(listExpanding, 0), 0)
 	t.Unlisted = uint32(s.Collections.live.Len() - len(t.Collections))
 	return t
 }
 
 // FullTopology is Topology with all collections.
-func (s *State) FullTopology() api.Topology { return s.topologyWith(s.Collections.All()) }
+func (s *State) FullTopology() api.Topology {
+	return s.topologyWith(s.Collections.All(), s.Collections.Len())
+}
 
-func (s *State) topologyWith(collections iter.Seq[*Collection]) api.Topology {
+func (s *State) topologyWith(collections iter.Seq[*Collection], expected int) api.Topology {
 	t := api.Topology{
 		ClusterID: s.ClusterID, Epoch: uint64(s.Epoch), Catalog: s.Catalog, Settings: s.Settings, Leaders: s.Leaders, Level: uint32(s.Level.orFirst()),
 		LeaderRegion: s.LeaderRegion,
@@ -383,7 +385,7 @@ func (s *State) topologyWith(collections iter.Seq[*Collection]) api.Topology {
 		Owners:       make([]uint32, len(s.Owners)),
 		Groups:       make([]api.GroupInfo, 0, len(s.Groups)),
 		Nodes:        make([]api.NodeInfo, 0, len(s.Nodes)),
-		Collections:  []api.CollectionInfo{},
+		Collections:  make([]api.CollectionInfo, 0, expected),
 	}
 	for p, g := range s.Owners {
 		t.Owners[p] = uint32(g)
