@@ -299,6 +299,7 @@ func (m *Machine) MoveState(p placement.PartitionID) (s MoveState, err error) {
 			s.History = append(s.History, HistoryHorizon{Collection: c, At: at})
 		}
 	}
+	s.Indexes = slices.Grow(s.Indexes, v.indexes.Len())
 	for c, set := range v.indexes.All() {
 		s.Indexes = append(s.Indexes, MoveIndexes{Collection: c, At: set.at})
 	}

@@ -456,6 +456,7 @@ const (
 	MoveCommittedEarly  Name = "move-committed-early"  // a move is committed before the target has everything
 	MoveBesideSearch    Name = "move-beside-search"    // a transaction trusts an index search from before a partition came or went
 	MoveNotesOne        Name = "move-notes-one"        // only one of the partitions that leave together learns of writes
+	MoveDescriptorStale Name = "move-descriptor-stale" // a handover omits a descriptor that changed during the copy
 	MoveBesideScan      Name = "move-beside-scan"      // a partition leaves a group in which a scan is locked
 	ScanShareUnchecked  Name = "scan-share-unchecked"  // a group validates a scan although it has other partitions
 	ScanAttemptsMixed   Name = "scan-attempts-mixed"   // a scan commits with the locks of two placement maps

@@ -142,6 +142,7 @@ var (
 	emptyVoter      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestEmptyReplicaDoesNotVote$", seconds: 30}
 	moves           = catcher{ring: "unit", pkg: "fsm", run: "^TestMoves$", seconds: 30}
 	moveBatches     = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestMoveBatchBesideWritesAndAStop$", seconds: 10}
+	moveDescriptors = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestHandoverNeedsLaterDescriptors$", seconds: 10}
 	movesSearch     = catcher{ring: "unit", pkg: "fsm", run: "^TestMoveBesideSearch$", seconds: 10}
 	scanFilters     = catcher{ring: "unit", pkg: "fsm", run: "^TestFilteredRangeValidation$|^TestFilteredRangeLocks$", seconds: 10}
 	scanLocks       = catcher{ring: "unit", pkg: "fsm", run: "^TestGroupRangeLocks$", seconds: 10}
@@ -535,6 +536,7 @@ var table = []row{
 	{mutant.MoveUnfenceLate, "the end of an older move opens what a newer one has fenced", moves, `still fenced`, 3},
 	{mutant.MoveBesideSearch, "a transaction trusts an index search from before a partition came or went", movesSearch, `beside a search|after a search`, 3},
 	{mutant.MoveNotesOne, "only one of the partitions that leave together learns of writes", moveBatches, `of the writes to`, 1},
+	{mutant.MoveDescriptorStale, "a handover omits a descriptor that changed during the copy", moveDescriptors, `lacks a descriptor`, 1},
 	{mutant.MoveBesideScan, "a partition leaves a group in which a scan is locked", scanMoves, `leaves beside a scan`, 1},
 	{mutant.ScanShareUnchecked, "a group validates a scan although it has other partitions", scanMoves, `other partitions`, 1},
 	{mutant.ScanLocksOne, "a scan's lock covers only its participant", scanLocks, `writes into a locked range`, 1},

@@ -26,7 +26,11 @@ type moveBatch struct {
 
 // runBatch carries the move, and some that are queued after it, to their ends.
 func (c *carrier) runBatch(ctx context.Context) {
-	if !router.Pause(ctx, moveRetry*time.Duration(min(c.m.Tries, 50))) || !c.turn.take(ctx) {
+	if !router.Pause(ctx, moveRetry*time.Duration(min(c.m.Tries, 50))) {
+		return
+	}
+	c.confirmed = c.confirmIndexes(ctx)
+	if !c.turn.take(ctx) {
 		return
 	}
 	began := time.Now()

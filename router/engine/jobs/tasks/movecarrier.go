@@ -22,6 +22,8 @@ type carrier struct {
 	turn     *turn // shared by the moves of a batch
 	progress *jobs.Run
 
+	confirmed []fsm.MoveIndexes // the descriptors that the target had before the batch
+
 	out      *fsm.Departure
 	seq, sum uint64
 	bytes    int
@@ -40,10 +42,16 @@ func (c *carrier) abort(ctx context.Context, why error) {
 
 var errMoveOver = errors.New("another leader of the group carried the move")
 
+// wasFenced reports whether a former leader has fenced the partition for this move.
+func (c *carrier) wasFenced() bool {
+	phase, number := c.machine.Moving(c.m.Partition)
+	return number == c.m.Number && phase != fsm.MoveOver
+}
+
 // start sends the partition's rows. The caller closes the carrier, also after an error.
 func (c *carrier) start(ctx context.Context) (err error) {
 	c.r.carried.Store(c.m.Number, true)
-	if phase, number := c.machine.Moving(c.m.Partition); number == c.m.Number && phase != fsm.MoveOver {
+	if c.wasFenced() {
 		return errMoveOver
 	}
 	if c.out, err = c.machine.Depart(c.m.Partition); err != nil {
@@ -104,10 +112,15 @@ func (c *carrier) checkTarget(ctx context.Context) error {
 	case c.r.commits.SnapshotsNeedQuiet():
 		return api.Refuse(api.CodeUnavailable, "queries are waiting for a consistent snapshot")
 	}
-	state, err := c.machine.MoveState(c.m.Partition)
+	state, err := c.state()
 	if err != nil {
 		return err
 	}
+	return c.check(ctx, state)
+}
+
+// check returns nil if the target would accept a partition with that state.
+func (c *carrier) check(ctx context.Context, state fsm.MoveState) error {
 	return c.r.callMove(ctx, c.m.To, moveCheck, []fsm.Command{c.command(&fsm.Move{Finish: &fsm.MoveFinish{State: state}})})
 }
 
@@ -127,7 +140,7 @@ func (c *carrier) handOver(ctx context.Context) (gap time.Duration, err error) {
 	fenced, cancel := context.WithDeadline(ctx, begin.Add(timeout))
 	defer cancel()
 	c.r.Log.Info("partition fenced", "partition", c.m.Partition, "from", c.m.From, "to", c.m.To)
-	state, err := c.machine.MoveState(c.m.Partition)
+	state, err := c.state()
 	if err != nil {
 		return 0, err
 	}
