@@ -48,18 +48,23 @@ func BenchmarkLargeCatalog(b *testing.B) {
 		db := dial(b, c)
 		all, err := db.Collections(ctx)
 		require(b, err)
-		last := db.Collection(name(size - 1))
-		indexes, err := last.Indexes(ctx)
-		require(b, err)
-		found, err := client.Collect(last.Find(ctx, client.D{"customer": size - 1}))
-		if err != nil || len(all) < size || len(indexes) != 2 || len(found) != 1 {
-			b.Fatalf("%d collections, %d indexes, %d matches: %v", len(all), len(indexes), len(found), err)
+		for i := size - 1; i >= 0; i -= max(1, size/200) {
+			orders := db.Collection(name(i))
+			indexes, err := orders.Indexes(ctx)
+			require(b, err)
+			found, err := client.Collect(orders.Find(ctx, client.D{"customer": i}))
+			if err != nil || len(all) < size || len(indexes) != 2 || len(found) != 1 {
+				b.Fatalf("%s: %d collections, %d indexes, %d matches: %v", name(i), len(all), len(indexes), len(found), err)
+			}
 		}
 	}
 	idle := func() {
 		pause(ctx, *idleTime/2)
 		took, cpu := spend(b, c, func() { pause(ctx, *idleTime) })
 		b.Logf("idle: %.2f%% of a core per node", 100*cpu.Seconds()/took.Seconds()/float64(len(c.Nodes)))
+		sample, err := c.Nodes[0].Sample(ctx)
+		require(b, err)
+		b.Log("the first node:", sample)
 	}
 	command := func(c *Cluster, what string, args ...string) {
 		took, cpu := spend(b, c, func() {
