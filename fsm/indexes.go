@@ -91,6 +91,15 @@ func (x *groupIndex) covers(doc []byte) bool {
 	return x.built || x.done != nil && bytes.Compare(doc[groupBytes:], x.done) <= 0
 }
 
+// renamed returns the index under the name of the one that it has succeeded (placement/successor.go).
+func (x *groupIndex) renamed(name string) (_ *groupIndex, err error) {
+	spec := *x.Spec()
+	spec.Name = strings.Clone(name)
+	changed := *x
+	changed.Index, err = index.New(&spec)
+	return &changed, err
+}
+
 // The row of a collection's indexes:
 //
 //	format u8 = 1 | at, epoch, number uvarint |
@@ -257,6 +266,9 @@ func (a *applier) setIndexes(c *SetIndexes) error {
 		d := &c.Indexes[i]
 		if x := have.find(d.ID); x != nil {
 			x, err := a.withGlobal(x, d.Spec.Global)
+			if err == nil && x.Spec().Name != d.Spec.Name {
+				x, err = x.renamed(d.Spec.Name)
+			}
 			if err != nil {
 				return fmt.Errorf("index %d of collection %d: %w", d.ID, c.Collection, err)
 			}

@@ -96,7 +96,7 @@ type CreateIndex struct {
 	Time       uint64
 	Definition []byte
 	Unbuilt    bool // only the Definition is kept, with the Name and Hidden of Spec
-	Replace    bool // it takes the place of the search index of its name and kind
+	Replace    bool // it takes the place of the search index of its name and kind; see also successor.go
 }
 
 // DropIndex takes an index away. Under one Request it is done once.
@@ -210,6 +210,9 @@ func (c *CreateIndex) apply(s *State) *Result {
 	}
 	if s.Level.orFirst() < Level2 {
 		return refuse(api.CodeUnavailable, "%s: there can be indexes when every node runs this version of idb (retry)", c.Collection)
+	}
+	if s.Level >= Level5 && c.promotesSuccessor() {
+		return s.promoteSuccessor(c)
 	}
 	kept := slices.DeleteFunc(slices.Clone(have.Indexes), func(x Index) bool { return x.Failed != "" && x.Spec.Name == spec.Name })
 	x, ok := have.Index(spec.Name)

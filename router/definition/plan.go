@@ -77,6 +77,11 @@ func (r Rules) Plan(have, want *api.Descriptor, purpose Purpose) (plan Plan) {
 		}
 	}
 
+	for _, x := range have.Indexes { // the catalog rejects an index that it has under another name
+		if isRenamed(x.Spec, have, want) {
+			plan.add(indexRule.For(purpose), change(api.AlterRequest{Action: api.AlterDropIndex, Index: x}))
+		}
+	}
 	for _, x := range want.Indexes {
 		for _, req := range indexChanges(IndexNamed(have, x.Spec.Name), x) {
 			plan.add(indexRule.For(purpose), change(req))
@@ -93,7 +98,7 @@ func (r Rules) Plan(have, want *api.Descriptor, purpose Purpose) (plan Plan) {
 		plan.add(auditRule.For(purpose), audit)
 	}
 	for _, x := range have.Indexes { // after the references that needed them
-		if IndexNamed(want, x.Spec.Name) == nil {
+		if IndexNamed(want, x.Spec.Name) == nil && !isRenamed(x.Spec, have, want) {
 			plan.add(CarryLast, change(api.AlterRequest{Action: api.AlterDropIndex, Index: x}))
 		}
 	}
@@ -119,6 +124,15 @@ func optionChanges(have, want api.CollectionOptions) (all []api.AlterRequest) {
 		all = append(all, api.AlterRequest{Action: api.AlterOptions, Options: order, SetCappedDocuments: true})
 	}
 	return all
+}
+
+// isRenamed reports whether an index has taken the name of another one, whose uniqueness has thereby changed.
+func isRenamed(spec api.IndexSpec, have, want *api.Descriptor) bool {
+	return IndexNamed(want, spec.Name) == nil && slices.ContainsFunc(want.Indexes, func(x api.IndexInfo) bool {
+		old := IndexNamed(have, x.Spec.Name)
+		x.Spec.Name = spec.Name
+		return old != nil && old.Spec.Unique != spec.Unique && x.Spec.Equal(&spec)
+	})
 }
 
 // indexChanges returns the changes that turn an index, which may be nil, into another one of the same name.

@@ -155,3 +155,16 @@ func TestPlanOrder(t *testing.T) {
 		t.Errorf("equal definitions need %v", plan.All())
 	}
 }
+
+func TestPlanDropsASuccessorFirst(t *testing.T) {
+	index := func(name string, unique bool) api.IndexInfo {
+		return api.IndexInfo{Spec: api.IndexSpec{Name: name, Unique: unique}}
+	}
+	have := &api.Descriptor{Indexes: []api.IndexInfo{index("a", false), index("next", true)}}
+	want := &api.Descriptor{Indexes: []api.IndexInfo{index("a", true)}}
+	plan := feature.CopyRules().Plan(have, want, definition.Link)
+	all := plan.All()
+	if len(all) != 3 || all[0].Action != api.AlterDropIndex || all[0].Index.Spec.Name != "next" {
+		t.Errorf("changes: %+v", all)
+	}
+}
