@@ -69,7 +69,7 @@ func TestMongoIndexesRejected(t *testing.T) {
 	for _, index := range []string{
 		`"key":{"e":1,"at":"2d"}`, `"key":{"e":"2d","at":"2dsphere"}`,
 		`"key":{"at":"2dsphere"},"expireAfterSeconds":1`, `"key":{"_id":"hashed"},"expireAfterSeconds":1`,
-		`"key":{"e":1},"prepareUnique":true`, `"key":{"e":1},"clustered":true`, `"key":{"_id":1},"collation":{"locale":"en","strength":2}`,
+		`"key":{"e":1},"prepareUnique":true,"unique":true`, `"key":{"e":1},"clustered":true`, `"key":{"_id":1},"collation":{"locale":"en","strength":2}`,
 		`"key":{"e":1},"partialFilterExpression":{"s":{"$in":[{"$regularExpression":{"pattern":"a","options":""}}]}}`,
 		`"key":{"` + strings.Repeat("e", 2000) + `":1}`,
 	} {

@@ -89,7 +89,7 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, d *api.Descr
 		case !catalog.IsListed(&x.Spec): // MongoDB's tools do not know it
 			file.Native = append(file.Native, nativeIndexOf(client.IndexOf(x)))
 		default:
-			index := catalog.Definition(&x)
+			index := catalog.WithoutImpliedUnique(catalog.Definition(&x))
 			defined = append(defined, index)
 			// The import would take a definition that equals a unique field for that field, so such an index goes as a native one.
 			if !catalog.Defined(&x) || slices.ContainsFunc(o.Unique, func(u client.Unique) bool { return describesUniqueField(index, u) }) {

@@ -44,6 +44,7 @@ func runBulkWrite(ctx context.Context, c *call, r *reply) error {
 		}
 		space := bulkNamespace{call: *c}
 		space.db, space.list = db, []field{{"insert", doc.AppendString(nil, name)}}
+		space.list = append(space.list, field{"collectionUUID", f.get("collectionUUID")})
 		spaces = append(spaces, space)
 	}
 	all := make([]engine.Statement, ops.Len()) // a malformed one is found before the first one runs
@@ -95,7 +96,8 @@ type bulkNamespace struct {
 var bulkShapes = map[string]shapes{
 	"insert": {"insert": whole | required, "document": object | required},
 	"update": {
-		"update": whole | required, "filter": object | required, "updateMods": anything | required, "multi": flag, "upsert": flag, "arrayFilters": array,
+		"update": whole | required, "filter": object | required, "updateMods": anything | required | own,
+		"multi": flag, "upsert": flag, "arrayFilters": array,
 		"collation": object, "hint": anything, "constants": object, "sort": object, "upsertSupplied": flag,
 	},
 	"delete": {"delete": whole | required, "filter": object | required, "multi": flag, "collation": object, "hint": anything},
@@ -109,16 +111,16 @@ func (c *call) bulkStatement(ctx context.Context, index int, raw doc.Raw, spaces
 	}
 	kind := string(it.Key())
 	if bulkShapes[kind] == nil {
-		return st, refuse(codeFailedToParse, "BSON field 'bulkWrite.ops.%d' begins with '%s', which is no operation", index, kind)
+		return st, refuse(codeUnknownField, "BSON field 'bulkWrite.ops.%d' begins with '%s', which is no operation", index, kind)
 	}
 	f, err := fieldsOf("bulkWrite.ops", raw, bulkShapes[kind])
 	if err != nil {
 		return st, err
 	}
-	if hint := f.get("hint"); hint != nil && hint.Kind() != doc.KindString && hint.Kind() != doc.KindMap {
+	if hint := fieldOf(raw, "hint"); hint != nil && hint.Kind() != doc.KindString && hint.Kind() != doc.KindMap {
 		return st, refuse(codeFailedToParse, "Hint must be a string or an object")
 	}
-	if err := checkUpdate(f.get("updateMods")); err != nil {
+	if err := checkUpdate(fieldOf(raw, "updateMods")); err != nil {
 		return st, err
 	}
 	n := f.number(kind)
@@ -131,6 +133,9 @@ func (c *call) bulkStatement(ctx context.Context, index int, raw doc.Raw, spaces
 			return st, err
 		}
 		space.collection, space.err = space.writeTarget(ctx)
+		if space.err == nil {
+			space.err = space.checkUUID(ctx, space.collection)
+		}
 		space.checked = true
 	}
 	switch {

@@ -3,6 +3,7 @@ package mongo
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -135,6 +136,9 @@ func (c *call) cappedSource(ctx context.Context) (*api.Descriptor, uint64, error
 
 // runConvertToCapped caps a collection in place. As in MongoDB, it loses its indexes.
 func runConvertToCapped(ctx context.Context, c *call, _ *reply) error {
+	if strings.Contains(c.text(c.of), "$") { // a valid name for this command, but no collection has it
+		return refuse(codeNamespaceNotFound, "source collection does not exist: %s", c.namespace())
+	}
 	d, size, err := c.cappedSource(ctx)
 	if err != nil {
 		return err

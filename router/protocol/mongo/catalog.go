@@ -128,22 +128,13 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 	if err != nil {
 		return err
 	}
-	if c.has("viewOn") && schema != nil {
-		return refuse(codeInvalidOptions, "option not supported on a view: validator, validationLevel, validationAction")
-	}
-	if c.has("viewOn") && truth(fieldOf(c.get(optionImages), "enabled")) {
-		return refuse(codeInvalidOptions, "option not supported on a view: %s", optionImages)
-	}
-	if c.has("viewOn") {
-		return c.defineView(ctx, api.AlterCreateView, api.View{Name: name, Collation: c.get("collation")})
-	}
-	for _, f := range c.list[1:] {
-		switch f.name {
-		case "pipeline", "encryptedFields":
-			if c.has(f.name) && (f.value.Kind() != doc.KindBool || truth(f.value)) && (f.value.Kind() != doc.KindMap || f.value.Len() > 0) {
-				return refuse(codeNotSupported, "create: the option %s is not supported", f.name)
-			}
-		}
+	switch {
+	case c.has("viewOn"):
+		return c.createView(ctx, name, schema)
+	case c.has("pipeline"):
+		return refuse(codeInvalidOptions, "'pipeline' requires 'viewOn' to also be specified")
+	case c.get("encryptedFields").Len() > 0:
+		return refuse(codeNotSupported, "create: the option encryptedFields is not supported")
 	}
 	if err := c.checkImages(); err != nil {
 		return err
@@ -163,24 +154,15 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 	return err
 }
 
-// defineView sets a view, with the source and the pipeline of the command if it has them.
-func (c *call) defineView(ctx context.Context, action api.AlterAction, v api.View) (err error) {
-	if c.has("viewOn") {
-		if v.On, err = collectionName(c.db, c.text("viewOn")); err != nil {
-			return err
-		}
-	}
-	if c.has("pipeline") {
-		v.Pipeline = c.get("pipeline")
-	}
-	return c.alter(ctx, api.AlterRequest{Name: v.Name, Action: action, View: v})
-}
-
 func runDrop(ctx context.Context, c *call, r *reply) error {
 	if c.subject() == profileCollection && c.isComputed() {
 		return c.dropProfile(ctx)
 	}
 	name, err := c.target()
+	if err != nil {
+		return err
+	}
+	err = c.checkUUID(ctx, name)
 	if err != nil {
 		return err
 	}

@@ -34,10 +34,11 @@ func withCollation(options, v doc.Raw) doc.Raw {
 // inheritedIndex returns the definition of a new index as its collection completes it.
 func inheritedIndex(d *api.Descriptor, index doc.Raw) (doc.Raw, error) {
 	inherited, own := definition.PolicyBody(d, api.PolicyCollation), fieldOf(index, "collation")
+	isUnique := truth(fieldOf(index, "unique")) || truth(fieldOf(index, "prepareUnique"))
 	switch {
 	case indexName(index) == catalog.TimeIndex:
 		return nil, refuse(codeBadValue, "The index name '%s' is reserved", catalog.TimeIndex)
-	case definition.PolicyBody(d, api.PolicyTimeSeries) != nil && truth(fieldOf(index, "unique")):
+	case definition.PolicyBody(d, api.PolicyTimeSeries) != nil && isUnique:
 		return nil, refuse(codeInvalidOptions, "Unique indexes are not supported on time-series collections")
 	case inherited == nil || index.Kind() != doc.KindMap:
 		return index, nil

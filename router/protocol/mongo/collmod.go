@@ -23,7 +23,7 @@ func init() {
 	})
 }
 
-// runCollMod changes a view, a validator, an index's visibility or TTL, or idb's own options global,
+// runCollMod changes a view, a validator, an index's visibility, uniqueness or TTL, or idb's own options global,
 // retentionSeconds, keepVersions and accessPolicy.
 func runCollMod(ctx context.Context, c *call, r *reply) error {
 	name, err := c.target()
@@ -55,9 +55,9 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 		return refuse(codeInvalidOptions, "option not supported on a view: index, validator, validationLevel, validationAction, retentionSeconds, keepVersions, accessPolicy")
 	case c.has(optionImages) && (d.View != nil || d.Policy(api.PolicyTimeSeries) != nil):
 		return refuse(codeInvalidOptions, "option not supported on a view or a time series: %s", optionImages)
-	case c.named("accessPolicy") && !c.has("accessPolicy"):
+	case c.isNull("accessPolicy"):
 		return refuse(codeBadValue, "collMod: accessPolicy must be an object ({} removes the policy)")
-	case c.flag("dryRun") && (ofView || ofOptions || ofPolicies || c.has(optionImages)):
+	case c.flag("dryRun") && (!c.has("index") || ofView || ofOptions || ofPolicies || c.has(optionImages)):
 		return refuse(codeInvalidOptions, "collMod: dryRun is supported only for an index")
 	}
 	if d.View != nil {
@@ -101,9 +101,12 @@ func (c *call) modifyCollection(ctx context.Context, r *reply, d *api.Descriptor
 	}
 	err = c.modifySeries(ctx, d)
 	for i := 0; err == nil && i < len(changes); i++ {
-		if changes[i].Action == api.AlterGlobalIndex {
+		switch changes[i].Action {
+		case api.AlterGlobalIndex:
 			err = c.setGlobal(ctx, &changes[i])
-		} else {
+		case api.AlterReplaceIndex:
+			err = c.convertIndex(ctx, d, changes[i])
+		default:
 			err = c.alter(ctx, changes[i])
 		}
 	}
@@ -156,15 +159,18 @@ func (c *call) checkImages() error {
 	return err
 }
 
+// modifiableOptions are the options of an index that collMod changes.
+var modifiableOptions = []string{"hidden", "expireAfterSeconds", "unique", "prepareUnique", "forceNonUnique", "global"}
+
 // modified is the index that collMod means.
 func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 	switch {
 	case f.has("name") == f.has("keyPattern"):
 		return nil, refuse(codeInvalidOptions, "Must specify either index name or key pattern, and not both")
-	case !f.has("hidden") && !f.has("expireAfterSeconds") && !f.has("unique") && !f.has("prepareUnique") && !f.has("global"):
+	case !slices.ContainsFunc(modifiableOptions, f.has):
 		return nil, refuse(codeInvalidOptions, "no expireAfterSeconds, hidden, unique, or prepareUnique field")
 	case f.has("unique") && !f.flag("unique"):
-		return nil, refuse(codeBadValue, "collMod: an index cannot become non-unique (drop it, and create another one)")
+		return nil, refuse(codeBadValue, "collMod: unique cannot be false (use forceNonUnique)")
 	}
 	var found []doc.Raw
 	for _, index := range have {
@@ -177,14 +183,16 @@ func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 		return nil, refuse(codeIndexNotFound, "cannot find index %s for ns %s", cmp.Or(f.text("name"), shown(f.get("keyPattern"))), collection)
 	case len(found) > 1:
 		return nil, refuse(codeAmbiguousIndex, "index keyPattern %s matches %d indexes, must use index name", shown(f.get("keyPattern")), len(found))
+	case named(found[0], "clustered") && f.has("hidden"):
+		return nil, refuse(6011800, "The 'hidden' option is not supported for a clusteredIndex")
+	case named(found[0], "clustered"):
+		return nil, refuse(codeIndexNotFound, "collMod cannot change the clusteredIndex of %s", collection)
 	case indexName(found[0]) == "_id_" && f.has("expireAfterSeconds"):
 		return nil, refuse(codeInvalidOptions, "the _id field does not support TTL indexes")
 	case indexName(found[0]) == "_id_" && f.has("global"):
 		return nil, refuse(codeInvalidOptions, "the _id index cannot be global (a query by _id already reads one shard group)")
 	case indexName(found[0]) == "_id_":
 		return nil, refuse(codeBadValue, "can't hide the _id index")
-	case f.flag("prepareUnique") || f.flag("unique") && !truth(fieldOf(found[0], "unique")):
-		return nil, refuse(codeInvalidOptions, "collMod: an index cannot become unique (create a unique one under another name, then drop this one)")
 	}
 	return found[0], nil
 }
@@ -193,11 +201,16 @@ func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 func (c *call) indexChanges(r *reply, d *api.Descriptor) (changes []api.AlterRequest, err error) {
 	f, err := fieldsOf("collMod.index", c.get("index"), shapes{
 		"name": text, "keyPattern": object, "hidden": flag, "expireAfterSeconds": whole, "unique": flag, "prepareUnique": flag, "global": flag,
+		"forceNonUnique": flag,
 	})
 	if err != nil {
 		return nil, err
 	}
-	index, err := modified(definitionsOf(d.Indexes), d.Collection.Name, &f)
+	index, err := modified(listedIndexes(d), d.Collection.Name, &f)
+	if err != nil {
+		return nil, err
+	}
+	changes, err = c.uniquenessChanges(r, d, &f, index)
 	if err != nil {
 		return nil, err
 	}

@@ -408,10 +408,10 @@ func init() {
 }
 
 func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
-	if v := c.get("getMore"); v.Kind() != doc.KindInt || v.IntBits() != 64 {
+	if v := c.get("getMore"); !isLong(v) {
 		return refuse(codeTypeMismatch, "BSON field 'getMore.getMore' is the wrong type '%s', expected type 'long'", query.TypeName(v))
 	}
-	if v := c.get("term"); v != nil && (v.Kind() != doc.KindInt || v.IntBits() != 64) {
+	if v := c.get("term"); v != nil && !isLong(v) {
 		return refuse(codeTypeMismatch, "BSON field 'getMore.term' is the wrong type '%s', expected type 'long'", query.TypeName(v))
 	}
 	if c.text("collection") == "" {
@@ -449,11 +449,13 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 		return err
 	}
 	ctx = cur.lookups.With(ctx)
+	awaits := cur.stream != nil || cur.tail != nil && cur.tail.awaits
+	if !awaits && c.has("maxTimeMS") {
+		ended = false
+		return refuse(codeBadValue, "cannot set maxTimeMS on getMore command for a non-awaitData cursor")
+	}
 	if cur.tail != nil {
-		if err := cur.tail.begin(c); err != nil {
-			ended = false
-			return err
-		}
+		cur.tail.begin(c)
 	}
 	if c.indexHints = cur.indexHints; c.indexHints != nil {
 		ctx = c.limitIndexes(ctx)
@@ -522,13 +524,18 @@ func runKillCursors(_ context.Context, c *call, r *reply) error {
 	if v := c.list[0].value; v.Kind() != doc.KindString {
 		return refuse(codeInvalidNamespace, "collection name has invalid type %s", query.TypeName(v))
 	}
-	var killed, missing []int64
-	for it := c.get("cursors").Iter(); it.Next(); {
-		v := it.Value()
-		if v.Kind() != doc.KindInt || v.IntBits() != 64 {
-			return refuse(codeTypeMismatch, "BSON field 'killCursors.cursors.%d' is the wrong type '%s', expected type 'long'", len(killed)+len(missing), query.TypeName(v))
+	var ids, killed, missing []int64
+	for i, v := range pipeline.Elements(c.get("cursors")) {
+		if isLong(v) {
+			ids = append(ids, wholeOf(v))
+		} else if !isNull(v) {
+			return refuse(codeTypeMismatch, "BSON field 'killCursors.cursors.%d' is the wrong type '%s', "+
+				"expected type 'long'", i, query.TypeName(v))
 		}
-		if id, _ := v.Int(); c.s.cursors.kill(id, c.conn.who.User) {
+	}
+	for _, id := range ids {
+		found := c.s.cursors.kill(id, c.conn.who.User)
+		if found {
 			killed = append(killed, id)
 		} else {
 			missing = append(missing, id)

@@ -52,7 +52,7 @@ var notes = map[string]string{
 // gaps describe commands and stages that are partially supported.
 var gaps = map[string]string{
 	"abortTransaction":  "Collections and indexes created by the transaction remain.",
-	"collMod":           "Sets the [validator](schemas.md), idb's [`accessPolicy`](policies.md), `hidden`, `expireAfterSeconds` and idb's `global` of an index, `viewOn` and `pipeline` of a view, `timeseries` and `expireAfterSeconds` of a time series, `cappedSize` and `cappedMax`, and the [retention](history.md) of a collection with `retentionSeconds` (0: the default; -1: forever) and `keepVersions`. `changeStreamPreAndPostImages` is [only listed](mongodb-admin.md#collection-options).",
+	"collMod":           "Sets the [validator](schemas.md), idb's [`accessPolicy`](policies.md), `hidden`, `expireAfterSeconds`, [uniqueness](mongodb-admin.md#make-an-index-unique) and idb's `global` of an index, `viewOn` and `pipeline` of a view, `timeseries` and `expireAfterSeconds` of a time series, `cappedSize` and `cappedMax`, and the [retention](history.md) of a collection with `retentionSeconds` (0: the default; -1: forever) and `keepVersions`. `changeStreamPreAndPostImages` is [only listed](mongodb-admin.md#collection-options).",
 	"collStats":         "Sizes cover documents, not indexes.",
 	"create":            "Collections, [time series](mongodb.md#time-series) and views. A [capped collection](collections.md#insertion-order) counts stored bytes. `insertionOrder` is idb's own option.",
 	"createIndexes":     "Unique, sparse, partial, hidden, global, hashed, wildcard, text, geospatial and TTL [indexes](indexes.md).",

@@ -95,6 +95,8 @@ const (
 	codeViewTooDeep          = 165
 	codeNotOnView            = 166
 	codeOptionNotSupported   = 167
+	codeViewCycle            = 5
+	codeCannotConvert        = 359
 	codeIndexKeysConflict    = 86
 	codeIndexOptionsDiffer   = 85
 	codeAmbiguousIndex       = 181
@@ -109,6 +111,7 @@ const (
 
 // codeNames are those of MongoDB. A code without a name is "Location" and the number.
 var codeNames = map[int32]string{
+	codeViewCycle: "GraphContainsCycle", codeCannotConvert: "CannotConvertIndexToUnique",
 	codeUnsupportedFormat: "UnsupportedFormat", codeCommandFailed: "CommandFailed", codeInvalidUUID: "InvalidUUID",
 	codeAPIVersion: "APIVersionError", codeAPIStrict: "APIStrictError", codeQueryRejected: "QueryRejectedBySettings",
 	codeInternal: "InternalError", codeBadValue: "BadValue", codeHostUnreachable: "HostUnreachable",

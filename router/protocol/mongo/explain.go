@@ -316,7 +316,11 @@ func (e *explanation) branch(u *api.IndexUse, node func(name string, rows, micro
 			several = "AND_SORTED"
 		}
 	}
-	out := node(name, u.Found, u.Micros, doc.E{Name: "filter", Value: e.filterOr()}, doc.E{Name: "docsExamined", Value: u.Docs})
+	out := node(name, u.Found, u.Micros)
+	if name == "COUNT_SCAN" && len(scans) == 1 {
+		out = append(out, doc.E{Name: "keyPattern", Value: e.keys[u.Index]}, doc.E{Name: "indexName", Value: u.Index})
+	}
+	out = append(out, doc.E{Name: "filter", Value: e.filterOr()}, doc.E{Name: "docsExamined", Value: u.Docs})
 	if len(scans) == 1 {
 		out = append(out, doc.E{Name: "inputStage", Value: scans[0]})
 	} else if len(scans) > 1 {

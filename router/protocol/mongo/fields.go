@@ -86,6 +86,8 @@ func isNumber(v doc.Raw) bool {
 	return kind == doc.KindInt || kind == doc.KindFloat || kind == doc.KindDecimal
 }
 
+func isLong(v doc.Raw) bool { return v.Kind() == doc.KindInt && v.IntBits() == 64 }
+
 func isNull(v doc.Raw) bool {
 	kind := v.Kind()
 	return kind == doc.KindInvalid || kind == doc.KindNull || kind == doc.KindUndefined
@@ -170,6 +172,9 @@ func (f *fields) raw() doc.Raw {
 func (f *fields) named(name string) bool {
 	return slices.ContainsFunc(f.list, func(one field) bool { return one.name == name })
 }
+
+// isNull reports whether a field is present and null.
+func (f *fields) isNull(name string) bool { return f.named(name) && !f.has(name) }
 
 func (f *fields) text(name string) string {
 	s, _ := f.get(name).Str()

@@ -114,16 +114,28 @@ func (c *call) hintedIndex(ctx context.Context, hint doc.Raw, collection string)
 	return nil, isView, refuse(codeBadValue, "hint provided does not correspond to an existing index")
 }
 
-// indexedDocuments returns a filter for the documents of a sparse or partial index, and otherwise nil.
+// indexedDocuments returns a filter for the documents of a sparse, partial or geospatial index, and otherwise nil.
 func indexedDocuments(index doc.Raw) (doc.Raw, error) {
-	if !truth(fieldOf(index, "sparse")) {
-		return fieldOf(index, "partialFilterExpression"), nil
-	}
-	var some []any
+	var present, located []any
 	for it := indexKey(index).Iter(); it.Next(); {
-		some = append(some, doc.Ordered{{Name: string(it.Key()), Value: doc.Ordered{{Name: "$exists", Value: true}}}})
+		path := string(it.Key())
+		present = append(present, doc.D{path: doc.D{"$exists": true}})
+		kind, _ := it.Value().Str()
+		if kind == "2d" || kind == "2dsphere" && wholeOf(fieldOf(index, "2dsphereIndexVersion")) != 1 {
+			// An object, or an array with an element.
+			located = append(located, doc.D{path: doc.D{"$type": "object"}}, doc.D{path + ".0": doc.D{"$exists": true}})
+		}
 	}
-	return doc.Form2.Marshal(doc.Ordered{{Name: "$or", Value: some}})
+	partial := fieldOf(index, "partialFilterExpression")
+	switch {
+	case located != nil && partial != nil:
+		return doc.Form2.Marshal(doc.D{"$and": []any{partial, doc.D{"$or": located}}})
+	case located != nil:
+		return doc.Form2.Marshal(doc.D{"$or": located})
+	case truth(fieldOf(index, "sparse")):
+		return doc.Form2.Marshal(doc.D{"$or": present})
+	}
+	return partial, nil
 }
 
 // indexOrder returns the sort that has the order of an index, up to its first field that is not ascending or
@@ -134,7 +146,7 @@ func (c *call) indexOrder(index, filter doc.Raw, from []doc.Raw) (doc.Raw, error
 		path := string(it.Key())
 		prefix, isWildcard := strings.CutSuffix(path, wildcardPath)
 		if isWildcard {
-			path = wildcardField(filter, prefix, fields)
+			path = wildcardField(filter, prefix, indexKey(index))
 		}
 		if _, err := query.ParseSort(pipeline.Stage(path, doc.AppendInt(nil, 1)), query.Options{Foreign: true}); err != nil {
 			break
@@ -150,13 +162,12 @@ func (c *call) indexOrder(index, filter doc.Raw, from []doc.Raw) (doc.Raw, error
 	return query.IndexSort(fields, fieldOf(index, "collation"), from)
 }
 
-// wildcardField returns the field by which a filter scans a wildcard index, or "". earlier are the index's fields
-// before the wildcard.
-func wildcardField(filter doc.Raw, prefix string, earlier doc.Ordered) string {
+// wildcardField returns the field by which a filter scans a wildcard index, or "". key is that of the index.
+func wildcardField(filter doc.Raw, prefix string, key doc.Raw) string {
 	for it := filter.Iter(); it.Next(); {
 		name := string(it.Key())
-		isEarlier := slices.ContainsFunc(earlier, func(e doc.E) bool { return e.Name == name })
-		if strings.HasPrefix(name+".", prefix) && !strings.HasPrefix(name, "$") && name != doc.FieldID && !isEarlier {
+		isOrdinary := named(key, name)
+		if strings.HasPrefix(name+".", prefix) && !strings.HasPrefix(name, "$") && name != doc.FieldID && !isOrdinary {
 			return name
 		}
 	}

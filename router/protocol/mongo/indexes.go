@@ -19,7 +19,7 @@ func init() {
 		run: runCreateIndexes,
 	})
 	register("listIndexes", command{fields: shapes{"listIndexes": anything, "cursor": object, "includeBuildUUIDs": flag, "includeIndexBuildInfo": flag}, run: runListIndexes})
-	register("dropIndexes", command{writes: true, fields: shapes{"dropIndexes": anything, "index": text | object | array | required}, run: runDropIndexes}, "deleteIndexes")
+	register("dropIndexes", command{writes: true, fields: shapes{"dropIndexes": anything, "index": text | object | array | required | own}, run: runDropIndexes}, "deleteIndexes")
 }
 
 // maxIndexes is how many indexes a collection has, that of _id included.
@@ -60,6 +60,7 @@ func indexKey(index doc.Raw) doc.Raw { return fieldOf(index, "key") }
 // PlanIndex checks a definition against the indexes of a collection. It returns the index to create or to
 // wait for, which is nil for that of _id, and whether it is listed already. lenient drops unknown options.
 func PlanIndex(have []api.IndexInfo, definition doc.Raw, lenient bool) (x *api.IndexInfo, exists bool, err error) {
+	wantsLocal := fieldOf(definition, "global") != nil && !isGlobal(definition) // the stored form omits it
 	if definition, err = checkIndex(definition, lenient); err != nil {
 		return nil, false, err
 	}
@@ -74,6 +75,9 @@ func PlanIndex(have []api.IndexInfo, definition doc.Raw, lenient bool) (x *api.I
 	for _, h := range named {
 		switch {
 		case h.Spec.Name != x.Spec.Name || h.Failed != "" || sameIndexKey(idIndex, definition):
+		case h.Spec.Global && wantsLocal:
+			return nil, false, refuse(codeIndexOptionsDiffer, "The index %s already exists, and is global "+
+				"(use collMod to make it local)", h.Spec.Name)
 		case h.Unbuilt && !x.Unbuilt: // perhaps it can be built by now
 			x.Definition = h.Definition
 			return x, true, nil

@@ -121,6 +121,8 @@ func (s *indexSpec) checkKey() error {
 
 func (s *indexSpec) is(kind string) bool { return slices.Contains(s.kinds, kind) }
 
+func (s *indexSpec) isUnique() bool { return s.flag("unique") || s.flag("prepareUnique") }
+
 // searches reports whether the index is a text or geospatial one.
 func (s *indexSpec) searches() bool {
 	return slices.ContainsFunc(s.kinds, func(kind string) bool { return kind != "" && kind != "hashed" })
@@ -160,17 +162,19 @@ func (s *indexSpec) checkOptions() error {
 		return refuse(codeBadValue, "The index name '*' is not valid.")
 	case strings.Contains(name, "\x00"):
 		return cannot("index names cannot contain a zero byte")
-	case s.flag("unique") && s.is("2dsphere_bucket"):
+	case s.isUnique() && s.is("2dsphere_bucket"):
 		return cannot("a 2dsphere_bucket index cannot be unique")
 	case s.has("expireAfterSeconds") && (s.searches() || hashed > 0):
 		return cannot("a text, geospatial or hashed index cannot be a TTL index (create a separate TTL index)")
-	case s.flag("prepareUnique") || s.flag("clustered"):
-		return cannot("the index options prepareUnique and clustered are not supported")
+	case s.flag("clustered"):
+		return cannot("the index option clustered is not supported")
+	case s.flag("prepareUnique") && s.flag("unique"):
+		return cannot("an index cannot have both the options unique and prepareUnique")
 	case s.wild > 1:
 		return refuse(7246201, "A compound wildcard index can have one wildcard field only")
 	case hashed > 1:
 		return refuse(31303, "A maximum of one index field is allowed to be hashed but found %d", hashed)
-	case hashed > 0 && s.flag("unique"):
+	case hashed > 0 && s.isUnique():
 		return refuse(16764, "Currently hashed indexes cannot guarantee uniqueness. Use a regular index.")
 	case s.wild > 0 && s.key.Len() > 1 && !s.has("wildcardProjection") && named(s.key, wildcardPath):
 		return cannot("A compound wildcard index by all paths needs a wildcardProjection without the other fields")
@@ -182,7 +186,7 @@ func (s *indexSpec) checkOptions() error {
 		return cannot("Index type 'text' does not support collation: %s", shown(s.get("collation")))
 	}
 	if s.wild > 0 {
-		for _, option := range []string{"unique", "sparse", "expireAfterSeconds"} {
+		for _, option := range []string{"unique", "prepareUnique", "sparse", "expireAfterSeconds"} {
 			if s.flag(option) || option == "expireAfterSeconds" && s.has(option) {
 				return cannot("Index type 'wildcard' does not support the %s option", option)
 			}
@@ -401,7 +405,11 @@ func (s *indexSpec) kept() (doc.Raw, error) {
 	if s.is("2dsphere") && !s.has("2dsphereIndexVersion") {
 		kept = append(kept, doc.E{Name: "2dsphereIndexVersion", Value: 3})
 	}
-	return doc.Form2.Marshal(kept)
+	definition, err := doc.Form2.Marshal(kept)
+	if s.flag("prepareUnique") {
+		definition = catalog.WithUniqueness(definition, false, true)
+	}
+	return definition, err
 }
 
 // wholeCollation is a collation with all its options.

@@ -33,6 +33,9 @@ func runRename(ctx context.Context, c *call, _ *reply) error {
 	if err != nil {
 		return err
 	}
+	if c.isNull("dropTarget") {
+		return refuse(codeTypeMismatch, "renameCollection: dropTarget must be a bool or a UUID, not null")
+	}
 	var targetUUID []byte
 	if c.get("dropTarget").Kind() != doc.KindBool {
 		if targetUUID, err = c.uuid("dropTarget"); err != nil {
@@ -101,6 +104,15 @@ func (c *call) uuid(name string) ([]byte, error) {
 		return nil, refuse(codeInvalidUUID, "%s must be a 16-byte binary field with UUID (4) subtype", name)
 	}
 	return id, nil
+}
+
+// checkUUID rejects a command whose collectionUUID is not that of a collection.
+func (c *call) checkUUID(ctx context.Context, name string) error {
+	uuid, err := c.uuid("collectionUUID")
+	if err == nil {
+		_, err = c.numberOf(ctx, name, uuid)
+	}
+	return err
 }
 
 // numberOf returns the ID of a collection that must have a UUID, or 0 without one.

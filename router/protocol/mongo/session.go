@@ -60,15 +60,18 @@ func (c *call) readSession(name string) error {
 	}
 	c.session.noToken = c.s.set != nil
 	c.session.number = c.number("txnNumber")
+	isMisplaced := !inTxn && !repeatable[name]
 	switch {
-	case c.session.number < 0 || c.session.number > engine.MaxOperationNumber:
-		return refuse(codeBadValue, "Transaction number must be between 0 and %d", int64(engine.MaxOperationNumber))
-	case inTxn:
-		return nil
-	case !repeatable[name]:
+	case isMisplaced && !isLong(c.get("txnNumber")): // elsewhere, released versions accept any number
+		return refuse(codeTypeMismatch, "BSON field 'txnNumber' is the wrong type, expected type 'long'")
+	case c.session.number < 0:
+		return refuse(codeInvalidOptions, "Transaction number cannot be negative")
+	case isMisplaced:
 		return refuse(50768, "txnNumber may only be provided for multi-document transactions and retryable write commands. autocommit:false was not provided, and %s is not a retryable write command.", name)
+	case c.session.number > engine.MaxOperationNumber:
+		return refuse(codeBadValue, "Transaction number must be between 0 and %d", int64(engine.MaxOperationNumber))
 	}
-	c.session.repeats = true
+	c.session.repeats = !inTxn
 	return nil
 }
 

@@ -99,6 +99,8 @@ func runValidateDBMetadata(ctx context.Context, c *call, r *reply) error {
 	switch {
 	case c.has("db") && db == "":
 		return refuse(28539, "db cannot be an empty string")
+	case strings.ContainsAny(db, `/\ "`):
+		return refuse(13280, "Invalid database name: '%s'", db)
 	case c.has("db") && checkDatabase(strings.NewReplacer("$", "_", "#", "_").Replace(db)) != nil:
 		return refuse(codeInvalidNamespace, "Invalid database name: '%s'", db)
 	case c.has("collection") && (only == "" || only[0] == '.' || strings.Contains(only, "\x00")):

@@ -172,7 +172,12 @@ func (c *call) seriesOptions(ctx context.Context, name string) (doc.Raw, error) 
 	if d == nil {
 		return doc.EmptyMap(), err
 	}
-	return listedOptions(collectionOptions(d), d), nil
+	options := listedOptions(collectionOptions(d), d)
+	seconds, expires := fieldOf(options, "expireAfterSeconds").Int()
+	if expires {
+		options = pipeline.SetField(options, "expireAfterSeconds", doc.AppendLong(nil, seconds))
+	}
+	return options, nil
 }
 
 func timeIndex(d *api.Descriptor) *api.IndexInfo {
@@ -228,12 +233,16 @@ func (c *call) modifySeries(ctx context.Context, d *api.Descriptor) error {
 	switch {
 	case err != nil:
 		return err
+	case c.isNull("expireAfterSeconds"):
+		return refuse(codeTypeMismatch, `collMod: expireAfterSeconds must be a number or "off", not null`)
+	case series == nil && expiry == nil && !c.has("timeseries") && named(storedOnly(d), optionClustered):
+		return nil // its TTL is always off
 	case series == nil && (c.has("timeseries") || c.has("expireAfterSeconds")):
 		return refuse(codeInvalidOptions, "option only supported on a time-series collection: timeseries, expireAfterSeconds")
 	case series == nil:
 		return nil
-	case c.hasValidatorOption() || c.has("viewOn") || c.has("pipeline") || c.flag("dryRun") && !c.has("index"):
-		return refuse(codeInvalidOptions, "option not supported on a time-series collection: validator, validationLevel, validationAction, viewOn, pipeline, dryRun")
+	case c.hasValidatorOption() || c.has("viewOn") || c.has("pipeline"):
+		return refuse(codeInvalidOptions, "option not supported on a time-series collection: validator, validationLevel, validationAction, viewOn, pipeline")
 	case expiry != nil && catalog.TimeField(series) == doc.FieldID:
 		return refuse(codeNotSupported, "collMod: documents cannot expire by their _id (use a TTL index on another field)")
 	}
