@@ -28,6 +28,9 @@ func log10(x float64) float64 {
 	return power
 }
 
+// acos is accurate near 1, where math.Acos loses half of its digits.
+func acos(x float64) float64 { return 2 * math.Atan2(math.Sqrt(1-x), math.Sqrt(1+x)) }
+
 // intPower is the double nearest to a power. math.Pow rounds after each multiplication.
 func intPower(base, exponent int64) float64 {
 	f := math.Pow(float64(base), float64(exponent))
@@ -100,6 +103,20 @@ func shortenExact(d *apd.Decimal, exp int32) {
 	if shorten(&short, exp); short.NumDigits() <= 17 {
 		d.Set(&short)
 	}
+}
+
+// padded returns the same number with the most trailing zeros that a decimal can have.
+func padded(d *apd.Decimal) *apd.Decimal {
+	if d.IsZero() {
+		return apd.New(0, -decimalBias)
+	}
+	out := new(apd.Decimal).Set(d)
+	ten := apd.NewBigInt(10)
+	for n := d.NumDigits(); n < 34 && out.Exponent > -decimalBias; n++ {
+		out.Coeff.Mul(&out.Coeff, ten)
+		out.Exponent--
+	}
+	return out
 }
 
 // rounded makes a whole number; one of more than 34 digits is none to MongoDB.

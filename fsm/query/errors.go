@@ -1,7 +1,9 @@
 package query
 
 import (
+	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -29,6 +31,25 @@ func (e *Error) Error() string {
 		return e.Text
 	}
 	return e.Path + ": " + e.Text
+}
+
+// WithMongoCode returns an *Error with another code of MongoDB's. It returns other errors, and nil, unchanged.
+func WithMongoCode(err error, code int32) error {
+	e, ok := errors.AsType[*Error](err)
+	if !ok {
+		return err
+	}
+	return &Error{Code: e.Code, Mongo: code, Path: e.Path, Text: e.Text}
+}
+
+var variableSyntax = regexp.MustCompile(`^[a-zA-Z[:^ascii:]][\w[:^ascii:]]*$`)
+
+// variableCode returns the code of an error about a variable. MongoDB reports a malformed name first.
+func variableCode(name string, code int32) int32 {
+	if !variableSyntax.MatchString(name) {
+		return codeFailedToParse
+	}
+	return code
 }
 
 // MongoDB's codes that many errors share.

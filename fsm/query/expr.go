@@ -39,6 +39,10 @@ const (
 type expr struct {
 	shape shape
 	late  bool // a constant that MongoDB computes only when a document needs it
+
+	foreign      bool // of a call: Options.Foreign
+	leadingGroup bool // of a call that is not constant: parser.leadingGroup
+
 	value doc.Raw
 	path  path
 	slot  int
@@ -241,7 +245,7 @@ func (p *parser) reference(at *place, text string) (*expr, error) {
 	if strings.HasPrefix(inner, "$") {
 		name, rest, deeper := strings.Cut(inner[1:], ".")
 		if deeper && rest == "" {
-			return nil, at.bad(40353, "the path %q ends with a dot", clip(text))
+			return nil, at.bad(variableCode(name, 40353), "the path %q ends with a dot", clip(text))
 		}
 		if name == "" {
 			return nil, at.bad(codeFailedToParse, "%q names no variable", clip(text))
@@ -261,7 +265,7 @@ func (p *parser) reference(at *place, text string) (*expr, error) {
 			if name == "CLUSTER_TIME" {
 				return p.clusterTime(at, deeper)
 			}
-			return nil, at.bad(17276, "the variable $$%s is not defined", clip(name))
+			return nil, at.bad(variableCode(name, 17276), "the variable $$%s is not defined", clip(name))
 		}
 		if slot == slotNow && p.Deterministic {
 			return nil, at.notLive("$$NOW changes without a write (pass the time as a value)")
@@ -374,7 +378,7 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 	if err != nil || x.shape != shapeCall || x.op != nil { // or another call in place of this one
 		return x, err
 	}
-	x.op, x.at = op, at
+	x.op, x.at, x.foreign = op, at, p.Foreign
 	p.noteCall(x)
 	if slices.Contains([]string{"$setUnion", "$setIntersection", "$bitAnd", "$bitOr", "$bitXor", "$min", "$max"}, name) { // MongoDB evaluates their constants last
 		x.args = slices.Concat(slices.DeleteFunc(slices.Clone(x.args), (*expr).isConstant), slices.DeleteFunc(x.args, func(arg *expr) bool { return !arg.isConstant() }))
@@ -384,6 +388,7 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 	}
 	for _, arg := range x.args {
 		if !arg.isConstant() {
+			x.leadingGroup = p.leadingGroup
 			if name == "$in" {
 				x.extra = p.members(x.args[1])
 			}

@@ -21,7 +21,7 @@ func init() {
 		{name: "$median", parse: parsePercentile, run: opPercentile},
 		{name: "$percentile", parse: parsePercentile, run: opPercentile},
 		trigonometric("$sin", math.Sin, nil), trigonometric("$cos", math.Cos, nil), trigonometric("$tan", math.Tan, nil),
-		trigonometric("$asin", math.Asin, within(-1, 1)), trigonometric("$acos", math.Acos, within(-1, 1)), trigonometric("$atan", math.Atan, anywhere),
+		trigonometric("$asin", math.Asin, within(-1, 1)), trigonometric("$acos", acos, within(-1, 1)), trigonometric("$atan", math.Atan, anywhere),
 		trigonometric("$sinh", math.Sinh, anywhere), trigonometric("$cosh", math.Cosh, anywhere), trigonometric("$tanh", math.Tanh, anywhere),
 		trigonometric("$asinh", math.Asinh, anywhere), trigonometric("$acosh", math.Acosh, within(1, math.Inf(1))), trigonometric("$atanh", math.Atanh, within(-1, 1)),
 		unary("$degreesToRadians", nil, func(x float64) float64 { return x * (math.Pi / 180) }, scaled("0.01745329251994329576923690768488613")),

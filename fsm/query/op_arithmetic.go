@@ -284,7 +284,11 @@ func opDivide(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		return nil, x.at.failed(codeTypeMismatch, "$divide cannot divide %s by %s", args[0].Kind().Phrase(), args[1].Kind().Phrase())
 	}
 	if !truth(args[1]) {
-		return nil, x.at.failed(codeBadValue, "$divide cannot divide by zero")
+		code := int32(codeBadValue)
+		if x.leadingGroup {
+			code = 4848401
+		}
+		return nil, x.at.failed(code, "$divide cannot divide by zero")
 	}
 	if max(a.width, b.width) < widthDecimal {
 		return e.float(a.float() / b.float()), nil
@@ -304,7 +308,9 @@ func opModulo(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	widest := max(a.width, b.width)
 	if !truth(args[1]) {
 		code := int32(16610)
-		if widest == widthDecimal {
+		if x.leadingGroup {
+			code = 4848403
+		} else if widest == widthDecimal {
 			code = 5733415
 		}
 		return nil, x.at.failed(code, "$mod cannot divide by zero")
@@ -340,6 +346,9 @@ func opPow(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		d := new(apd.Decimal)
 		if _, err := decimals.Pow(d, a.decimal(), b.decimal()); err != nil { // out of range, or no number
 			d = floatDecimal(math.Pow(a.float(), b.float()), 17)
+		}
+		if x.foreign {
+			d = padded(d)
 		}
 		return e.number(number{width: widthDecimal, d: d}), nil
 	case widthFloat:

@@ -97,7 +97,7 @@ func opConvert(e *evaluator, x *expr) (doc.Raw, error) {
 		if !ok {
 			return nil, x.at.failed(codeFailedToParse, "the document in to needs the field type")
 		}
-		if subtype, ok := doc.Field(to, "subtype"); ok {
+		if subtype, ok := doc.Field(to, "subtype"); ok && !nullish(args[0]) {
 			if !isNumber(subtype) {
 				return nil, x.at.failed(4341108, "the subtype must be a number, not %s", phrase(subtype))
 			}
@@ -204,7 +204,7 @@ func (e *evaluator) convert(x *expr, v doc.Raw, c conversion) (doc.Raw, error) {
 			}
 			return fail("it has neither 4 nor 8 bytes")
 		case isText:
-			f, err := strconv.ParseFloat(text, 64)
+			f, err := parseDouble(text)
 			if err != nil || strings.Contains(text, "_") {
 				return fail("it is no number")
 			}
@@ -350,6 +350,15 @@ func (e *evaluator) binary(subtype int64, data []byte) doc.Raw {
 
 // toBool is truth, but that a string or anything else that is there counts.
 func toBool(v doc.Raw) bool { return truth(v) }
+
+// parseDouble also reads a hexadecimal number without an exponent. As in MongoDB, that needs a sign.
+func parseDouble(text string) (float64, error) {
+	prefix := strings.ToLower(text[:min(3, len(text))])
+	if (prefix == "+0x" || prefix == "-0x") && !strings.ContainsAny(text, "pP") {
+		text += "p0"
+	}
+	return strconv.ParseFloat(text, 64)
+}
 
 func parseDecimal(text string) (*apd.Decimal, bool) {
 	if text == "" || strings.ContainsAny(text, "_ ") {

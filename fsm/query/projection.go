@@ -103,6 +103,9 @@ func (b *projectionParser) set(at *place, before string, fields doc.Raw, depth i
 			return err
 		}
 		x, err := b.expression(here, v, depth)
+		if v.Kind() == doc.KindMap && v.Len() > 1 { // an operator beside other fields
+			err = WithMongoCode(err, 40181)
+		}
 		if err != nil {
 			return err
 		}

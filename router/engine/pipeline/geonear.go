@@ -123,7 +123,11 @@ func outputPath(name string, to *[]string, code int32) func(doc.Raw) error {
 			return err
 		}
 		if *to, err = fieldPath(path); len(*to) > maxOutputNames {
-			return bad(15, "the path of %s has more than %d names", name, maxOutputNames)
+			tooDeep := int32(5984700)
+			if len(*to) > maxOutputNames+1 { // too long for any path
+				tooDeep = 15
+			}
+			return bad(tooDeep, "the path of %s has more than %d names", name, maxOutputNames)
 		}
 		return err
 	}

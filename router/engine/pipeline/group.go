@@ -13,7 +13,9 @@ import (
 )
 
 func readGroup(p *parser, spec doc.Raw) (stage, error) {
-	by, err := query.ParseGrouping(spec, p.env.Query)
+	options := p.env.Query
+	options.AfterStages = p.collection == "" || len(p.stages) > 0
+	by, err := query.ParseGrouping(spec, options)
 	if err != nil {
 		return nil, err
 	}

@@ -56,11 +56,16 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 		"let":      keepParsed(&j.let, p.readLet),
 		"pipeline": keepKind(&j.steps, doc.KindArray, 14, "pipeline is an array of stages"),
 	})
+	if _, ok := doc.Field(spec, "as"); !ok && err == nil {
+		err = bad(40414, "it needs the field as")
+	}
+	_, hasFrom := doc.Field(spec, "from")
+	_, hasPipeline := doc.Field(spec, "pipeline")
+	if !hasFrom && !hasPipeline { // MongoDB checks this first
+		err = query.WithMongoCode(err, 9)
+	}
 	if err != nil {
 		return nil, err
-	}
-	if _, ok := doc.Field(spec, "as"); !ok {
-		return nil, bad(40414, "it needs the field as")
 	}
 	if j.as, err = fieldPath(as); err != nil {
 		return nil, err
@@ -132,6 +137,12 @@ func (p *parser) other(v, steps doc.Raw) (string, error) {
 			return "", nil
 		}
 		return "", bad(9, "it needs the name of a collection, or a pipeline that begins with $documents")
+	}
+	if v.Kind() == doc.KindMap && p.env.Query.Foreign {
+		_, _, err := readNamespace(withoutNulls(v))
+		if err != nil {
+			return "", err
+		}
 	}
 	name, ok := v.Str()
 	if !ok {

@@ -172,6 +172,8 @@ type parser struct {
 	step  int
 	// unwound are the last stages, if they are an $unwind and more of those or $match. A $group can include them.
 	unwound []doc.Raw
+	// overCollection: it reads a collection, or is a facet of a pipeline that does.
+	overCollection bool
 }
 
 // stageReader reads what stands behind a stage's name; nil without an error: the store does
@@ -239,6 +241,7 @@ func Parse(steps doc.Raw, env *Env, collection string) (*Pipeline, error) {
 // parse reads a pipeline that lies in a stage of another one; nil: in none.
 func parse(steps doc.Raw, env *Env, collection string, outer *parser, at place) (*Pipeline, error) {
 	p := &parser{Pipeline: &Pipeline{env: env, collection: collection, ask: Ask{Let: env.Query.Let}}, place: at, facet: at == inFacet}
+	p.overCollection = collection != "" || at == inFacet && outer.overCollection
 	p.isHinted = outer == nil && collection != "" && env.Order != nil
 	if outer != nil {
 		p.depth, p.facet = outer.depth+1, p.facet || outer.facet
@@ -314,6 +317,10 @@ func (p *parser) stage(step doc.Raw, last bool) (stage, error) {
 	}
 	name, spec := stageName(step), stageSpec(step)
 	r, ok := stages[name]
+	misplaced := p.namespaceCode(name)
+	if misplaced != 0 && p.env.Query.Foreign {
+		return nil, bad(misplaced, "%s must be run against a database with {aggregate: 1}, not a collection", name)
+	}
 	if !ok && p.facet && slices.Contains(reporting, name) {
 		return nil, bad(40600, "%s is not allowed within $facet", name)
 	}
@@ -354,6 +361,18 @@ func (p *parser) stage(step doc.Raw, last bool) (stage, error) {
 		p.unwound = nil
 	}
 	return s, err
+}
+
+// namespaceCode returns MongoDB's code for a stage that needs a database, in a pipeline over a collection; else 0.
+func (p *parser) namespaceCode(name string) int32 {
+	switch {
+	case !p.overCollection:
+	case name == "$listClusterCatalog":
+		return 9621301
+	case slices.Contains(collectionless, name), name == "$querySettings" && p.step == 0 && !p.facet:
+		return 73
+	}
+	return 0
 }
 
 // bad refuses a pipeline.

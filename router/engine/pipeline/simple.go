@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -124,7 +125,16 @@ func readUnset(p *parser, spec doc.Raw) (stage, error) {
 		}
 		without = doc.AppendInt(append(without, name...), 0)
 	}
-	return readProject(p, without)
+	s, err := readProject(p, without)
+	if slices.ContainsFunc(names, hasZeroByte) {
+		err = query.WithMongoCode(err, 9527900)
+	}
+	return s, err
+}
+
+func hasZeroByte(v doc.Raw) bool {
+	text, _ := v.Text()
+	return slices.Contains(text, 0)
 }
 
 func readReplaceRoot(p *parser, spec doc.Raw) (stage, error) {
@@ -415,14 +425,15 @@ func readSample(_ *parser, spec doc.Raw) (stage, error) {
 		return nil, bad(28745, `expected a document such as {"size": 5}, not %s`, show(spec))
 	}
 	var size doc.Raw
-	if err := readOptions(spec, 28748, map[string]func(doc.Raw) error{"size": keep(&size)}); err != nil {
+	err := readOptions(spec, 28748, map[string]func(doc.Raw) error{"size": keep(&size)})
+	if size != nil && !isNumber(size) {
+		return nil, cmp.Or(query.WithMongoCode(err, 28746), bad(28746, "size is a number, not %s", show(size)))
+	}
+	if err != nil {
 		return nil, err
 	}
 	if size == nil {
 		return nil, bad(28749, "it needs the field size")
-	}
-	if !isNumber(size) {
-		return nil, bad(28746, "size is a number, not %s", show(size))
 	}
 	f := floatOf(size)
 	if size.Kind() == doc.KindDecimal {

@@ -56,10 +56,18 @@ func readUnwind(p *parser, spec doc.Raw) (stage, error) {
 	}
 	text, _ := path.Str()
 	if !strings.HasPrefix(text, "$") {
-		return nil, bad(28818, "the path begins with a $: %s", show(path))
+		code := int32(28818)
+		if text == "" {
+			code = 28812
+		}
+		return nil, bad(code, "the path begins with a $: %s", show(path))
 	}
 	var err error
-	if u.path, err = fieldPath(text[1:]); err != nil {
+	u.path, err = fieldPath(text[1:])
+	if hasZeroByte(path) {
+		err = query.WithMongoCode(err, 16419)
+	}
+	if err != nil {
 		return nil, err
 	}
 	p.unwound = append(p.unwound, query.UnwindStage(text[1:], u.keep, strings.Join(u.index, ".")))

@@ -287,7 +287,11 @@ func (w *windows) frame(v doc.Raw) (f frame, err error) {
 	if ranged != nil {
 		f.ranged, bounds = true, ranged
 		if w.axis == nil || w.down {
-			return f, bad(5339902, "a range needs a sortBy of one field that goes up")
+			code := int32(5339902)
+			if w.axis != nil {
+				code = 8947401
+			}
+			return f, bad(code, "a range needs a sortBy of one field that goes up")
 		}
 	} else if w.sort == nil && !bounds.Equal(array([]doc.Raw{doc.AppendString(nil, "unbounded"), doc.AppendString(nil, "unbounded")})) {
 		return f, bad(5339901, "a window of documents needs a sortBy")
@@ -396,7 +400,11 @@ func (w *windows) function(p *parser, v doc.Raw) (out windowed, err error) {
 		case name == "" && key != "" && key[0] == '$':
 			name, arg = key, it.Value()
 		default:
-			return out, bad(9, "a field has one function and a window, and not %q", key)
+			code := int32(9)
+			if name == "$rank" || name == "$denseRank" || name == "$documentNumber" {
+				code = 5371601
+			}
+			return out, bad(code, "a field has one function and a window, and not %q", key)
 		}
 	}
 	if read := windowFunctions[name]; read != nil {

@@ -23,17 +23,23 @@ type Merging struct {
 	Variables func(ctx context.Context, d doc.Raw) (doc.Raw, error)
 }
 
+// readNamespace reads the name of a collection, or a document of db and coll.
+func readNamespace(v doc.Raw) (db, name string, err error) {
+	if v.Kind() != doc.KindMap {
+		name, _ = v.Str()
+		return "", name, nil
+	}
+	options := map[string]func(doc.Raw) error{"db": text("db", &db, 14), "coll": text("coll", &name, 14)}
+	err = readOptions(v, 40415, options)
+	return db, name, err
+}
+
 // readTarget reads where a stage writes to.
 func (p *parser) readTarget(v doc.Raw, empty, special, reserved int32) (string, error) {
-	db, name := "", ""
-	if v.Kind() == doc.KindMap {
-		if err := readOptions(v, 40415, map[string]func(doc.Raw) error{"db": text("db", &db, 14), "coll": text("coll", &name, 14)}); err != nil {
-			return "", err
-		}
-	} else {
-		name, _ = v.Str()
-	}
+	db, name, err := readNamespace(v)
 	switch {
+	case err != nil:
+		return "", err
 	case name == "":
 		return "", bad(empty, "the name of the collection is empty")
 	case strings.HasPrefix(name, "system."):
@@ -41,7 +47,7 @@ func (p *parser) readTarget(v doc.Raw, empty, special, reserved int32) (string, 
 	case db == "admin" || db == "config" || db == "local":
 		return "", bad(reserved, "the database %s is reserved", db)
 	}
-	name, err := p.env.name(db, name)
+	name, err = p.env.name(db, name)
 	if name == api.SessionRecords {
 		return "", bad(special, "%s is a collection of the system", name)
 	}
@@ -91,6 +97,15 @@ func withoutDefaultNew(let doc.Raw) doc.Raw {
 	return object(others...)
 }
 
+func (p *parser) readMergeLet(v doc.Raw) ([]variable, error) {
+	v = withoutDefaultNew(v)
+	let, err := p.readLet(v)
+	if _, redefines := doc.Field(v, "new"); redefines {
+		err = query.WithMongoCode(err, 51273)
+	}
+	return let, err
+}
+
 func readMerge(p *parser, spec doc.Raw) (stage, error) {
 	m := &Merging{On: []string{doc.FieldID}, Matched: "merge", Missing: "insert"}
 	into := spec
@@ -100,7 +115,7 @@ func readMerge(p *parser, spec doc.Raw) (stage, error) {
 		err := readOptions(withoutNulls(spec, "let", "whenNotMatched"), 40415, map[string]func(doc.Raw) error{
 			"into": keep(&into),
 			"on":   m.readOn,
-			"let":  keepParsed(&let, func(v doc.Raw) ([]variable, error) { return p.readLet(withoutDefaultNew(v)) }),
+			"let":  keepParsed(&let, p.readMergeLet),
 			"whenMatched": func(v doc.Raw) error {
 				if v.Kind() == doc.KindArray {
 					m.Matched, m.Update = "pipeline", v
@@ -133,10 +148,16 @@ func readMerge(p *parser, spec doc.Raw) (stage, error) {
 	if kind := into.Kind(); kind != doc.KindString && kind != doc.KindMap {
 		return nil, bad(51178, "into is the name of a collection, or a document of db and coll, not %s", show(into))
 	}
-	if _, ok := doc.Field(into, "coll"); into.Kind() == doc.KindMap && !ok {
+	if _, ok := doc.Field(into, "coll"); into.Kind() == doc.KindMap && !ok && !p.env.Query.Foreign {
 		return nil, bad(5786801, "into needs the field coll")
 	}
-	name, err := p.readTarget(withoutNulls(into), 5786800, 31319, 31320)
+	empty := int32(5786800)
+	if spec.Kind() == doc.KindString {
+		empty = 73
+	} else if into.Kind() == doc.KindMap {
+		empty = 5786801
+	}
+	name, err := p.readTarget(withoutNulls(into), empty, 31319, 31320)
 	if err != nil {
 		return nil, err
 	}

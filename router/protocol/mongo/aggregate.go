@@ -3,8 +3,10 @@ package mongo
 import (
 	"cmp"
 	"context"
+	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
@@ -12,7 +14,8 @@ import (
 func init() {
 	register("aggregate", command{
 		reads: true, writes: true, fields: shapes{
-			"aggregate": anything, "pipeline": anything, "cursor": anything, "explain": boolean, "allowDiskUse": boolean, "bypassDocumentValidation": flag,
+			"aggregate": anything, "pipeline": anything, "cursor": anything, "explain": boolean | own,
+			"allowDiskUse": boolean | own, "bypassDocumentValidation": flag,
 			"collation": object, "hint": anything, "let": object, "needsMerge": flag, "fromMongos": flag, "exchange": object, "runtimeConstants": object,
 			"isMapReduceCommand": flag, "querySettings": object, "includeQueryStatsMetrics": flag, "collectionUUID": anything,
 		},
@@ -31,6 +34,9 @@ func runAggregate(ctx context.Context, c *call, r *reply) error {
 	most, err := c.cursorOptions()
 	if err != nil {
 		return err
+	}
+	if c.flag("explain") && c.has("writeConcern") {
+		return refuse(codeFailedToParse, "Aggregation explain does not support the 'writeConcern' option")
 	}
 	if c.flag("explain") {
 		return c.explain(ctx, r, true, c.raw())
@@ -81,7 +87,7 @@ func (c *call) aggregateQuery(ctx context.Context) (q *engine.Query, err error) 
 	if isNumber(c.list[0].value) {
 		err = checkDatabase(c.db)
 	} else if q.Collection, err = c.target(); err == nil {
-		err = c.hintQuery(ctx, q)
+		err = cmp.Or(c.checkPipelineHint(), c.checkOutName(), c.hintQuery(ctx, q))
 	}
 	if err != nil {
 		return nil, err
@@ -95,6 +101,47 @@ func (c *call) aggregateQuery(ctx context.Context) (q *engine.Query, err error) 
 		return in.ID, in.Body, err
 	}}
 	return q, err
+}
+
+// checkPipelineHint rejects a hint that the first stage cannot follow.
+func (c *call) checkPipelineHint() error {
+	if !c.has("hint") || c.get("hint").Equal(doc.EmptyMap()) {
+		return c.rejectNullHint()
+	}
+	first, _ := doc.Element(c.get("pipeline"), 0)
+	if !named(first, "$match") {
+		return nil
+	}
+	filter, err := query.ParseFilter(fieldOf(first, "$match"), c.options().WithText())
+	if err == nil && filter.Text() != nil { // the pipeline's parser reports the errors
+		return refuse(codeBadValue, "$text cannot be combined with a hint")
+	}
+	return nil
+}
+
+func (c *call) rejectNullHint() error {
+	if c.named("hint") && !c.has("hint") {
+		return refuse(codeFailedToParse, "Hint must be a string or an object")
+	}
+	return nil
+}
+
+// checkOutName rejects the targets of $out that fail only at MongoDB's final rename, with the code of that.
+func (c *call) checkOutName() error {
+	steps := c.get("pipeline")
+	last, _ := doc.Element(steps, steps.Len()-1)
+	out := fieldOf(last, "$out")
+	db := c.db
+	name, isName := out.Str()
+	if !isName {
+		db, _ = fieldOf(out, "db").Str()
+		name, _ = fieldOf(out, "coll").Str()
+	}
+	if checkDatabase(db) == nil && (strings.Contains(name, "$") || len(db)+1+len(name) > 255) {
+		_, err := collectionName(db, name)
+		return refuse(codeIllegalOperation, "$out: %v", err)
+	}
+	return nil
 }
 
 // writesOut is whether a pipeline ends with a collection.
@@ -116,7 +163,7 @@ func (c *call) stageCollection(db, name string) (string, error) {
 // cursorOptions reads {"cursor": {"batchSize": n}}.
 func (c *call) cursorOptions() (most int, err error) {
 	v := c.get("cursor")
-	if v == nil {
+	if !c.named("cursor") {
 		if c.flag("explain") {
 			return firstBatch, nil
 		}

@@ -54,7 +54,7 @@ var streamStages = map[string]bool{
 // streamOptions are those of $changeStream.
 var streamOptions = shapes{
 	"fullDocument": text, "fullDocumentBeforeChange": text, "resumeAfter": object, "startAfter": object, "startAtOperationTime": stamp,
-	"allChangesForCluster": boolean, "showExpandedEvents": boolean,
+	"allChangesForCluster": boolean | own, "showExpandedEvents": boolean | own,
 }
 
 // streamEvents is a pipeline's source without an end: no document means that there is none now.
@@ -150,6 +150,8 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	case whole:
 	case isNumber(c.list[0].value):
 		req.Database, err = c.db, checkDatabase(c.db)
+	case c.subject() == "system.views", c.subject() == "system.profile": // they are computed, and have no events
+		return refuse(codeInvalidNamespace, "$changeStream may not be opened on %s", c.namespace())
 	default:
 		req.Collection, err = c.writeTarget(ctx) // a view has no events
 		ns, s.one = c.namespace(), true
@@ -556,7 +558,9 @@ func parseToken(token doc.Raw, afterEnd bool) (resumePoint, error) {
 		return resumePoint{}, refuse(40647, "Bad resume token: _data of missing or of wrong type")
 	case text == "":
 		return resumePoint{}, refuse(40649, "Invalid empty resume token")
-	case err != nil || len(b) < 2:
+	case err != nil:
+		return resumePoint{}, refuse(codeFailedToParse, "Bad resume token: _data is not hexadecimal")
+	case len(b) < 2:
 	case b[0] == tokenEnd && !afterEnd:
 		return resumePoint{}, refuse(codeInvalidToken, "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification.")
 	case b[0] == tokenPlace, b[0] == tokenEnd:
@@ -568,6 +572,9 @@ func parseToken(token doc.Raw, afterEnd bool) (resumePoint, error) {
 		split := parseFragmentToken(b[1:])
 		split.token = slices.Clone(token)
 		return resumePoint{position: split.from, split: split}, nil
+	}
+	if _, _, isBinary := fieldOf(token, "_typeBits").Binary(); named(token, "_typeBits") && !isBinary {
+		return resumePoint{}, refuse(40648, "Bad resume token: _typeBits of wrong type")
 	}
 	return resumePoint{}, refuse(codeInvalidToken, "the resume token was not made by this cluster")
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -247,6 +248,9 @@ func (c *call) evaluateLet(ctx context.Context) error {
 func checkLet(o query.Options) error {
 	for it := o.Let.Iter(); it.Next(); {
 		name := string(it.Key())
+		if name == "NOW" || name == "CLUSTER_TIME" || name == "USER_ROLES" {
+			return refuse(4738901, "let cannot set the system variable %s", name)
+		}
 		if name == "" || name[0] < 'a' && name != "CURRENT" || name[0] > 'z' && name[0] < 0x80 {
 			return refuse(codeFailedToParse, "'%s' starts with an invalid character for a user variable name", name)
 		}
@@ -265,8 +269,12 @@ func runCount(ctx context.Context, c *call, r *reply) error {
 // countQuery decodes a count.
 func (c *call) countQuery(ctx context.Context) (*engine.Query, error) {
 	q, err := c.filtered(ctx, "query")
+	err = cmp.Or(err, c.rejectNullHint())
 	if err != nil {
 		return nil, err
+	}
+	if c.named("limit") && !c.has("limit") {
+		return nil, refuse(codeBadValue, "limit value is not a valid number: null")
 	}
 	limit := c.number("limit")
 	if v := c.get("limit"); v != nil && (!isNumber(v) || limit == math.MinInt64 && isWhole(v)) {
@@ -300,10 +308,14 @@ func runDistinct(ctx context.Context, c *call, r *reply) error {
 // distinctQuery decodes a distinct.
 func (c *call) distinctQuery(ctx context.Context) (*engine.Query, error) {
 	q, err := c.filtered(ctx, "query")
+	err = cmp.Or(err, c.rejectNullHint())
 	if err != nil {
 		return nil, err
 	}
 	q.Want, q.Field = api.WantDistinct, c.text("key")
+	if strings.Contains(q.Field, "\x00") {
+		return nil, refuse(31032, "Key field cannot contain an embedded null byte")
+	}
 	_, err = query.ParseValues(c.get("key"), c.options())
 	return q, err
 }

@@ -155,9 +155,19 @@ func streamStagesOf(steps doc.Raw) (stages doc.Raw, splits bool, err error) {
 	rest, splits, err := cutSplitStage(pipeline.Elements(steps)[1:])
 	for _, stage := range rest {
 		it := stage.Iter()
-		if it.Next() && !streamStages[string(it.Key())] {
+		if it.Next() && !streamStages[string(it.Key())] && !fillsValues(stage) {
 			return nil, false, refuse(codeIllegalOperation, "%s is not permitted in a $changeStream pipeline", it.Key())
 		}
 	}
 	return pipeline.Array(rest), splits, err
+}
+
+// fillsValues reports whether a stage is a $fill that needs no other documents.
+func fillsValues(stage doc.Raw) bool {
+	for it := fieldOf(fieldOf(stage, "$fill"), "output").Iter(); it.Next(); {
+		if !named(it.Value(), "value") {
+			return false
+		}
+	}
+	return named(stage, "$fill")
 }
