@@ -69,6 +69,15 @@ func (t *Interactive) unlock() { <-t.busy }
 
 func (t *Interactive) tryLock() bool { return router.TrySend(t.busy) }
 
+// IsIdle reports whether the transaction is open, and waits for its client's next statement.
+func (t *Interactive) IsIdle() bool {
+	if !t.tryLock() {
+		return false
+	}
+	defer t.unlock()
+	return t.state == stateOpen
+}
+
 // Tx returns the transaction, for reads. Writes go through BatchOptions.Tx.
 func (t *Interactive) Tx() *session.Tx { return t.tx }
 

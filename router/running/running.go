@@ -45,6 +45,7 @@ type Place struct {
 type Info struct {
 	Within           string // ID of the query that this one is a part of; empty: of none
 	Client           string // who asks
+	User             string // for ListOf; only the MongoDB port sets it
 	Collection, What string
 	Shape            func() string // the query without its values; it may be called at any time
 }
@@ -186,7 +187,10 @@ func (q *Query) Again(in *Query) {
 }
 
 // List gives the queries, those that have run longest first.
-func (s *Set) List() []api.RunningQuery {
+func (s *Set) List() []api.RunningQuery { return s.ListOf("") }
+
+// ListOf is List for the queries of one user. An empty name selects all.
+func (s *Set) ListOf(user string) []api.RunningQuery {
 	if s == nil {
 		return nil
 	}
@@ -195,7 +199,9 @@ func (s *Set) List() []api.RunningQuery {
 	s.forgetLocked()
 	all := make([]api.RunningQuery, 0, len(s.all))
 	for _, q := range s.all {
-		all = append(all, q.tellLocked())
+		if user == "" || q.User == user {
+			all = append(all, q.tellLocked())
+		}
 	}
 	slices.SortFunc(all, func(a, b api.RunningQuery) int {
 		return cmp.Or(cmp.Compare(b.Micros, a.Micros), cmp.Compare(a.ID, b.ID))

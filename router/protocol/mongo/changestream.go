@@ -489,7 +489,7 @@ func transactionLabel(id doc.Raw, user string, number int64) []byte {
 	}
 	label := append(binary.BigEndian.AppendUint64([]byte{labelMongo}, uint64(number)), uuid...)
 	if user != "" {
-		uid := sha256.Sum256([]byte(user + "@admin"))
+		uid := userDigest(user)
 		label = append(label, uid[:]...)
 	}
 	return label

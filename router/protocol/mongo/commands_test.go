@@ -148,7 +148,7 @@ func TestKillAllSessions(t *testing.T) {
 	_, k := indexedCluster(t, 1)
 	k.steps(
 		step{`{"insert":"c","documents":[{}],"startTransaction":true,` + txn + `}`, `"n":1`},
-		step{list + `{"allUsers":true}}],"cursor":{}}`, id},
+		step{list + `{"allUsers":true}}],"cursor":{}}`, strings.TrimSuffix(id, "}") + `,"uid":`},
 		step{list + `{"users":[{"user":"other","db":"admin"}]}}],"cursor":{}}`, `"firstBatch":[]`},
 		step{list + `{"allUsers":1}}],"cursor":{}}`, failsWith(14)},
 		step{`{"killAllSessions":[{"user":"other","db":"admin"}]}`, succeeds},

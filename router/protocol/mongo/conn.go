@@ -36,6 +36,7 @@ type conn struct {
 	app         string        // the name that the client's program has; empty: it told none
 
 	listed atomic.Pointer[engine.Connection] // who and app, for other goroutines
+	busy   atomic.Bool                       // a command runs
 
 	follows bool // the client of the command that runs reads several answers
 	packer  byte // the compressor of the command that runs
@@ -282,6 +283,8 @@ var unpacked = map[string]bool{"hello": true, "isMaster": true, "ismaster": true
 func (c *conn) answer(m *message, bad error, size int) (more bool, err error) {
 	c.s.inFlight.Add(1)
 	defer c.s.inFlight.Add(-1)
+	c.busy.Store(true)
+	defer c.busy.Store(false)
 	start := time.Now()
 	id := c.s.ids.Add(1)
 	ctx, share := c.s.o.Engine.WithShare(c.ctx)

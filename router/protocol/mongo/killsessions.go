@@ -118,7 +118,7 @@ func (cs *cursors) killWhere(match func(*cursor) bool) {
 	}
 }
 
-// listSessionsStage lists the sessions that have a transaction on this node.
+// listSessionsStage lists this node's sessions. $listSessions has only those with a transaction.
 func (c *call) listSessionsStage(stage string, options doc.Raw) (out []any, err error) {
 	f, err := fieldsOf(stage, options, shapes{"allUsers": boolean, "users": array})
 	if err != nil {
@@ -137,6 +137,9 @@ func (c *call) listSessionsStage(stage string, options doc.Raw) (out []any, err 
 	}
 	if err := c.mayReach(owners, api.RightMonitor|api.RightOperate); err != nil {
 		return nil, err
+	}
+	if stage == "$listLocalSessions" {
+		return c.s.sessions.documents(owners), nil
 	}
 	for _, t := range owners.transactions(c.s.o.Engine) {
 		out = append(out, doc.Ordered{{Name: doc.FieldID, Value: doc.Ordered{{Name: "id", Value: t.ID.Session}}}, {Name: "lastUse", Value: t.Began}})

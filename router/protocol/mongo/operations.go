@@ -37,7 +37,7 @@ func (c *call) begin(name string, cancel context.CancelFunc) {
 		on = c.db + "." + cmp.Or(of, "$cmd."+name)
 	}
 	c.run = c.s.o.Running.Begin(running.Info{
-		Client: "a driver at " + c.conn.at, Collection: on, What: name,
+		Client: "a driver at " + c.conn.at, User: c.conn.who.User, Collection: on, What: name,
 		Shape: func() string { return shapeOf(&f) },
 	}, cancel)
 }
@@ -78,45 +78,45 @@ func operationKind(command string) string {
 	return cmp.Or(kinds[command], "command")
 }
 
-// operations are what runs now on any node, as MongoDB tells it.
-func (c *call) operations(ctx context.Context) ([]any, error) {
+// operations lists what runs now on any node. With own, it lists the caller's commands on this node instead, which
+// needs no permission.
+func (c *call) operations(ctx context.Context, own bool) ([]any, error) {
+	all := []any{}
+	if own {
+		for _, q := range c.s.o.Running.ListOf(c.conn.who.User) {
+			// docsExamined would count the documents that a policy hides.
+			all = append(all, listedOperation(c.s.nodeName(), &q))
+		}
+		return all, nil
+	}
 	running, e := c.engine.Running(ctx, &api.RunningRequest{})
 	if e != nil {
 		return nil, e
 	}
-	all := []any{}
 	for _, n := range running.Nodes {
 		for _, q := range n.Queries {
-			namespace := namespaceOf(q.Collection, q.What)
-			_, address, _ := strings.Cut(q.Client, " at ")
-			all = append(all, doc.Ordered{
-				{Name: "type", Value: "op"}, {Name: "host", Value: n.Node}, {Name: "desc", Value: q.Client}, {Name: "client", Value: address}, {Name: "active", Value: !q.Waiting},
-				{Name: "opid", Value: q.ID}, {Name: "secs_running", Value: q.Micros / 1e6}, {Name: "microsecs_running", Value: q.Micros}, {Name: "op", Value: operationKind(q.What)}, {Name: "ns", Value: namespace},
-				{Name: "command", Value: doc.Ordered{{Name: q.What, Value: q.Collection}, {Name: "shape", Value: q.Shape}}},
-				{Name: "docsExamined", Value: q.Docs}, {Name: "nreturned", Value: q.Found},
-			})
+			all = append(all, append(listedOperation(n.Node, &q), doc.E{Name: "docsExamined", Value: q.Docs}))
 		}
 	}
 	return all, nil
 }
 
-// currentOpStage lists the operations, as mongosh requests them.
-func (c *call) currentOpStage(ctx context.Context, options doc.Raw) ([]any, error) {
-	if c.db != "admin" {
-		return nil, refuse(codeInvalidNamespace, "$currentOp must be run against the 'admin' database with {aggregate: 1}")
+func (s *Server) nodeName() string { return string(s.o.Engine.Opts.Self) }
+
+func listedOperation(node string, q *api.RunningQuery) doc.Ordered {
+	_, address, _ := strings.Cut(q.Client, " at ")
+	return doc.Ordered{
+		{Name: "type", Value: "op"}, {Name: "host", Value: node}, {Name: "desc", Value: q.Client},
+		{Name: "client", Value: address}, {Name: "active", Value: !q.Waiting}, {Name: "opid", Value: q.ID},
+		{Name: "secs_running", Value: q.Micros / 1e6}, {Name: "microsecs_running", Value: q.Micros},
+		{Name: "op", Value: operationKind(q.What)}, {Name: "ns", Value: namespaceOf(q.Collection, q.What)},
+		{Name: "command", Value: doc.Ordered{{Name: q.What, Value: q.Collection}, {Name: "shape", Value: q.Shape}}},
+		{Name: "nreturned", Value: q.Found},
 	}
-	known := shapes{}
-	for _, name := range []string{"allUsers", "idleConnections", "idleCursors", "idleSessions", "localOps", "truncateOps", "targetAllNodes", "backtrace"} {
-		known[name] = boolean | own
-	}
-	if _, err := fieldsOf("$currentOp", options, known); err != nil {
-		return nil, err
-	}
-	return c.operations(ctx)
 }
 
 func runCurrentOp(ctx context.Context, c *call, r *reply) error {
-	all, err := c.operations(ctx)
+	all, err := c.operations(ctx, c.flag("$ownOps") && c.s.o.Logins.Needed())
 	if err != nil {
 		return err
 	}

@@ -136,6 +136,7 @@ type Server struct {
 	cursors *cursors
 	set     *replicaSet // nil: the node is a mongos
 
+	sessions  sessionList
 	filters   indexFilters
 	settings  querySettings
 	counters  counters
@@ -204,6 +205,7 @@ func (s *Server) sweep() {
 	for router.Pause(s.ctx, max(min(s.o.CursorTimeout/4, engine.InteractiveTimeout/4), time.Millisecond)) {
 		now := time.Now()
 		s.cursors.expire(now)
+		s.sessions.expire(now)
 		s.o.Engine.ExpireInteractives(s.ctx, now)
 	}
 }

@@ -55,6 +55,9 @@ func (c *call) readSession(name string) error {
 		return refuse(codeMissingField, "BSON field 'OperationSessionInfo.lsid.id' is missing but a required field")
 	}
 	c.session.id, c.session.key = id, engine.SessionKey(c.conn.who.User, id)
+	if c.conn.who.User != "" || !c.s.o.Logins.Needed() {
+		c.s.sessions.touch(c.conn.who.User, id, time.Now())
+	}
 	if !numbered {
 		return nil
 	}
@@ -97,6 +100,7 @@ func runSessions(ctx context.Context, c *call, _ *reply) error {
 			c.s.cursors.refresh(key, time.Now())
 		} else {
 			c.engine.EndSession(ctx, key)
+			c.s.sessions.touch(c.conn.who.User, id, time.Time{})
 		}
 	}
 	return nil
