@@ -36,7 +36,7 @@ var notes = map[string]string{
 	"checkMetadataConsistency": "Finds nothing, because all shard groups have one catalog. `idb check` compares replicas.",
 	"top":                      "See [statistics](mongodb-admin.md#statistics).",
 	splitStage:                 "Last stage of a [change stream](mongodb.md#change-stream-differences) only.",
-	"$currentOp":               "First stage only.",
+	"$currentOp":               "First stage only. Idle connections, cursors and sessions are those of this node.",
 	"$merge":                   "Not allowed in a transaction.",
 	"$out":                     "Not allowed in a transaction.",
 	"$searchMeta":              "See [counts and facets](text-search.md#counts-and-facets).",
