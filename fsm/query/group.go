@@ -19,6 +19,8 @@ type Grouping struct {
 	before []rowStage // see unwind.go
 	raw    doc.Raw
 	opts   Options
+
+	firstKey bool // see WithFirstKey
 }
 
 // ParseGrouping reads a $group: {"_id": "$country", "people": {"$sum": "$population"}}.
@@ -81,9 +83,17 @@ func (p *parser) groupID(at *place, v doc.Raw) (*expr, error) {
 // Raw is the document that the grouping was parsed from.
 func (g *Grouping) Raw() doc.Raw { return g.raw }
 
+// WithFirstKey returns an Ordered grouping. Of _ids that are equal, as "a" and "A" can be, the first document's names
+// the group.
+func (g *Grouping) WithFirstKey() *Grouping {
+	ordered := *g
+	ordered.firstKey = true
+	return &ordered
+}
+
 // Ordered says that the order of the documents makes a difference.
 func (g *Grouping) Ordered() bool {
-	return slices.ContainsFunc(g.fields, func(a *Accumulator) bool {
+	return g.firstKey || slices.ContainsFunc(g.fields, func(a *Accumulator) bool {
 		switch a.op.name {
 		case "$first", "$last", "$firstN", "$lastN", "$push", "$concatArrays", "$mergeObjects":
 			return true

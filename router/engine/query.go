@@ -183,6 +183,7 @@ func (c *Cursor) openPipeline(ctx context.Context) error {
 	if c.views[q.Collection] == nil {
 		env.Order = q.Order
 	}
+	env.InsertionOrder = c.session.e.optionsOf(q.Collection).InsertionOrder()
 	p, err := pipeline.Parse(q.Pipeline, env, q.Collection)
 	switch {
 	case err != nil:

@@ -31,6 +31,9 @@ func readGroup(p *parser, spec doc.Raw) (stage, error) {
 		p.group = by
 		return nil, nil
 	}
+	if p.env.InsertionOrder {
+		by = by.WithFirstKey()
+	}
 	if p.pushed == pushSort && len(p.stages) == 0 && p.ask.Rank == nil {
 		p.ask.FirstOfEach = by.TakesFirstBy(stageName(p.ask.Sort)) // its first field
 	}

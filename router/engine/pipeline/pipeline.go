@@ -84,6 +84,8 @@ type Env struct {
 	// order. It may be nil. With SortsHere, the store sorts none of the documents.
 	Order     doc.Raw
 	SortsHere bool
+	// InsertionOrder says that the pipeline's own collection has it.
+	InsertionOrder bool
 	// Rereads is called for a stage that reads the pipeline's own collection several times; may be nil.
 	Rereads func()
 	// IsRepeatable reports whether equal reads of a collection have equal results. It may be nil, and requires Rereads.
