@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -83,6 +84,15 @@ func opConvert(e *evaluator, x *expr) (doc.Raw, error) {
 			}
 		}
 	}
+	v, err := e.convertArguments(x, &args)
+	if err != nil && slices.ContainsFunc(args[:], func(arg doc.Raw) bool { return checkString(x, arg) != nil }) {
+		err = WithMongoCode(err, 16493) // MongoDB checks the size of strings first
+	}
+	return v, err
+}
+
+// convertArguments is $convert with its evaluated arguments, which are in the order of parseConvert.
+func (e *evaluator) convertArguments(x *expr, args *[7]doc.Raw) (doc.Raw, error) {
 	onNull := func() (doc.Raw, error) {
 		if x.args[3] == nil {
 			return null, nil

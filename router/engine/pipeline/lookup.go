@@ -50,6 +50,7 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 	j := &joining{outer: &outer}
 	var from doc.Raw
 	var as, local string
+	_, hasPipeline := doc.Field(spec, "pipeline")
 	spec = withoutNulls(spec)
 	err := readOptions(spec, 40415, map[string]func(doc.Raw) error{
 		"from": keep(&from), "as": text("as", &as, 14), "localField": text("localField", &local, 14), "foreignField": text("foreignField", &j.path, 14),
@@ -60,7 +61,6 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 		err = bad(40414, "it needs the field as")
 	}
 	_, hasFrom := doc.Field(spec, "from")
-	_, hasPipeline := doc.Field(spec, "pipeline")
 	if !hasFrom && !hasPipeline { // MongoDB checks this first
 		err = query.WithMongoCode(err, 9)
 	}
@@ -75,7 +75,11 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 	case hasLocal != hasForeign:
 		return nil, bad(9, "localField and foreignField go together")
 	case !hasLocal && j.steps == nil:
-		return nil, bad(9, "it needs localField and foreignField, or a pipeline")
+		code := int32(9)
+		if hasPipeline { // it is null
+			code = 14
+		}
+		return nil, bad(code, "it needs localField and foreignField, or a pipeline")
 	case j.let != nil && j.steps == nil:
 		return nil, bad(9, "let is for a pipeline")
 	case hasLocal:

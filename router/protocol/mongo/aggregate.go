@@ -109,6 +109,9 @@ func (c *call) checkPipelineHint() error {
 		return c.rejectNullHint()
 	}
 	first, _ := doc.Element(c.get("pipeline"), 0)
+	if named(first, "$geoNear") && naturalHint(c.get("hint")) != 0 {
+		return refuse(codeBadValue, "$geoNear needs an index, so it cannot have a $natural hint")
+	}
 	if !named(first, "$match") {
 		return nil
 	}

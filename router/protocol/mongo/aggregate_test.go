@@ -38,6 +38,7 @@ func TestStageErrorCodes(t *testing.T) {
 		{`{"$lookup":{"From":"c","localField":"a","foreignField":"a","as":"x"}}`, 9},
 		{`{"$lookup":{"from":{"x":1},"pipeline":[],"as":"x"}}`, 40415},
 		{`{"$lookup":{"from":{"db":1},"pipeline":[],"as":"x"}}`, 14},
+		{`{"$lookup":{"from":"c","pipeline":null,"as":"x"}}`, 14},
 		{`{"$merge":""}`, 73},
 		{`{"$merge":{"into":""}}`, 5786800},
 		{`{"$merge":{"into":{"coll":null}}}`, 5786801},
@@ -71,6 +72,7 @@ func TestInvalidReadOptions(t *testing.T) {
 		step{aggregateOf("", `"explain":true`, `"writeConcern":{}`), failsWith(9)},
 		step{aggregateOf("", `"let":{"NOW":1}`), failsWith(4738901)},
 		step{aggregateOf(`{"$match":{"$text":{"$search":"a"}}}`, `"hint":"ab"`), failsWith(2)},
+		step{aggregateOf(`{"$geoNear":{"near":[0,0],"distanceField":"d"}}`, `"hint":{"$natural":1}`), failsWith(2)},
 		step{`{"aggregate":"c","pipeline":[],"cursor":null}`, failsWith(14)},
 		step{`{"aggregate":"system.views","pipeline":[{"$changeStream":{}}],"cursor":{}}`, failsWith(73)},
 		step{`{"count":"c","hint":null}`, failsWith(9)},
@@ -89,6 +91,7 @@ func TestExpressionResults(t *testing.T) {
 		{`{"$toDouble":"+0X1.8"}`, `"x":1.5`},
 		{`{"$toDouble":"0xff"}`, failsWith(241)},
 		{`{"$convert":{"input":null,"to":{"type":"binData","subtype":999}}}`, `"x":null`},
+		{`{"$convert":{"input":"` + strings.Repeat("x", 16<<20) + `","to":"int"}}`, failsWith(16493)},
 		{`{"$acos":0.9999999999}`, `414213620`},
 	} {
 		k.steps(step{aggregateOf(`{"$project":{"x":` + c[0] + `}}`), c[1]})
