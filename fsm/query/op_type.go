@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -83,6 +84,15 @@ func opConvert(e *evaluator, x *expr) (doc.Raw, error) {
 			}
 		}
 	}
+	v, err := e.convertArguments(x, &args)
+	if err != nil && slices.ContainsFunc(args[:], func(arg doc.Raw) bool { return checkString(x, arg) != nil }) {
+		err = WithMongoCode(err, 16493) // MongoDB checks the size of strings first
+	}
+	return v, err
+}
+
+// convertArguments is $convert with its evaluated arguments, which are in the order of parseConvert.
+func (e *evaluator) convertArguments(x *expr, args *[7]doc.Raw) (doc.Raw, error) {
 	onNull := func() (doc.Raw, error) {
 		if x.args[3] == nil {
 			return null, nil
@@ -97,7 +107,7 @@ func opConvert(e *evaluator, x *expr) (doc.Raw, error) {
 		if !ok {
 			return nil, x.at.failed(codeFailedToParse, "the document in to needs the field type")
 		}
-		if subtype, ok := doc.Field(to, "subtype"); ok {
+		if subtype, ok := doc.Field(to, "subtype"); ok && !nullish(args[0]) {
 			if !isNumber(subtype) {
 				return nil, x.at.failed(4341108, "the subtype must be a number, not %s", phrase(subtype))
 			}
@@ -204,7 +214,7 @@ func (e *evaluator) convert(x *expr, v doc.Raw, c conversion) (doc.Raw, error) {
 			}
 			return fail("it has neither 4 nor 8 bytes")
 		case isText:
-			f, err := strconv.ParseFloat(text, 64)
+			f, err := parseDouble(text)
 			if err != nil || strings.Contains(text, "_") {
 				return fail("it is no number")
 			}
@@ -350,6 +360,15 @@ func (e *evaluator) binary(subtype int64, data []byte) doc.Raw {
 
 // toBool is truth, but that a string or anything else that is there counts.
 func toBool(v doc.Raw) bool { return truth(v) }
+
+// parseDouble also reads a hexadecimal number without an exponent. As in MongoDB, that needs a sign.
+func parseDouble(text string) (float64, error) {
+	prefix := strings.ToLower(text[:min(3, len(text))])
+	if (prefix == "+0x" || prefix == "-0x") && !strings.ContainsAny(text, "pP") {
+		text += "p0"
+	}
+	return strconv.ParseFloat(text, 64)
+}
 
 func parseDecimal(text string) (*apd.Decimal, bool) {
 	if text == "" || strings.ContainsAny(text, "_ ") {

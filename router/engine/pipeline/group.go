@@ -13,7 +13,9 @@ import (
 )
 
 func readGroup(p *parser, spec doc.Raw) (stage, error) {
-	by, err := query.ParseGrouping(spec, p.env.Query)
+	options := p.env.Query
+	options.AfterStages = p.collection == "" || len(p.stages) > 0
+	by, err := query.ParseGrouping(spec, options)
 	if err != nil {
 		return nil, err
 	}
@@ -28,6 +30,9 @@ func readGroup(p *parser, spec doc.Raw) (stage, error) {
 	if pushable && p.pushed <= pushMatch && !by.Ordered() && (!p.inRankOrder && !p.isHinted || by.AnyOrder()) && p.push(pushEnd) {
 		p.group = by
 		return nil, nil
+	}
+	if p.env.InsertionOrder {
+		by = by.WithFirstKey()
 	}
 	if p.pushed == pushSort && len(p.stages) == 0 && p.ask.Rank == nil {
 		p.ask.FirstOfEach = by.TakesFirstBy(stageName(p.ask.Sort)) // its first field

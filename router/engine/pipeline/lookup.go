@@ -50,17 +50,22 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 	j := &joining{outer: &outer}
 	var from doc.Raw
 	var as, local string
+	_, hasPipeline := doc.Field(spec, "pipeline")
 	spec = withoutNulls(spec)
 	err := readOptions(spec, 40415, map[string]func(doc.Raw) error{
 		"from": keep(&from), "as": text("as", &as, 14), "localField": text("localField", &local, 14), "foreignField": text("foreignField", &j.path, 14),
 		"let":      keepParsed(&j.let, p.readLet),
 		"pipeline": keepKind(&j.steps, doc.KindArray, 14, "pipeline is an array of stages"),
 	})
+	if _, ok := doc.Field(spec, "as"); !ok && err == nil {
+		err = bad(40414, "it needs the field as")
+	}
+	_, hasFrom := doc.Field(spec, "from")
+	if !hasFrom && !hasPipeline { // MongoDB checks this first
+		err = query.WithMongoCode(err, 9)
+	}
 	if err != nil {
 		return nil, err
-	}
-	if _, ok := doc.Field(spec, "as"); !ok {
-		return nil, bad(40414, "it needs the field as")
 	}
 	if j.as, err = fieldPath(as); err != nil {
 		return nil, err
@@ -70,7 +75,11 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 	case hasLocal != hasForeign:
 		return nil, bad(9, "localField and foreignField go together")
 	case !hasLocal && j.steps == nil:
-		return nil, bad(9, "it needs localField and foreignField, or a pipeline")
+		code := int32(9)
+		if hasPipeline { // it is null
+			code = 14
+		}
+		return nil, bad(code, "it needs localField and foreignField, or a pipeline")
 	case j.let != nil && j.steps == nil:
 		return nil, bad(9, "let is for a pipeline")
 	case hasLocal:
@@ -132,6 +141,12 @@ func (p *parser) other(v, steps doc.Raw) (string, error) {
 			return "", nil
 		}
 		return "", bad(9, "it needs the name of a collection, or a pipeline that begins with $documents")
+	}
+	if v.Kind() == doc.KindMap && p.env.Query.Foreign {
+		_, _, err := readNamespace(withoutNulls(v))
+		if err != nil {
+			return "", err
+		}
 	}
 	name, ok := v.Str()
 	if !ok {
