@@ -266,7 +266,7 @@ func (a *applier) setIndexes(c *SetIndexes) error {
 		d := &c.Indexes[i]
 		if x := have.find(d.ID); x != nil {
 			x, err := a.withGlobal(x, d.Spec.Global)
-			if err == nil && x.Spec().Name != d.Spec.Name {
+			if err == nil && a.level() >= placement.Level5 && x.Spec().Name != d.Spec.Name {
 				x, err = x.renamed(d.Spec.Name)
 			}
 			if err != nil {

@@ -40,8 +40,7 @@ type expr struct {
 	shape shape
 	late  bool // a constant that MongoDB computes only when a document needs it
 
-	foreign      bool // of a call: Options.Foreign
-	leadingGroup bool // of a call that is not constant: parser.leadingGroup
+	foreign bool // of a call: Options.Foreign
 
 	value doc.Raw
 	path  path
@@ -388,7 +387,6 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 	}
 	for _, arg := range x.args {
 		if !arg.isConstant() {
-			x.leadingGroup = p.leadingGroup
 			if name == "$in" {
 				x.extra = p.members(x.args[1])
 			}

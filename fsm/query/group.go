@@ -29,7 +29,6 @@ func ParseGrouping(raw doc.Raw, opts Options) (*Grouping, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.leadingGroup = opts.Foreign && !opts.AfterStages
 	return p.grouping(raw)
 }
 

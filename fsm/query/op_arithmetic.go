@@ -284,11 +284,7 @@ func opDivide(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		return nil, x.at.failed(codeTypeMismatch, "$divide cannot divide %s by %s", args[0].Kind().Phrase(), args[1].Kind().Phrase())
 	}
 	if !truth(args[1]) {
-		code := int32(codeBadValue)
-		if x.leadingGroup {
-			code = 4848401
-		}
-		return nil, x.at.failed(code, "$divide cannot divide by zero")
+		return nil, x.at.failed(codeBadValue, "$divide cannot divide by zero")
 	}
 	if max(a.width, b.width) < widthDecimal {
 		return e.float(a.float() / b.float()), nil
@@ -308,9 +304,7 @@ func opModulo(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	widest := max(a.width, b.width)
 	if !truth(args[1]) {
 		code := int32(16610)
-		if x.leadingGroup {
-			code = 4848403
-		} else if widest == widthDecimal {
+		if widest == widthDecimal {
 			code = 5733415
 		}
 		return nil, x.at.failed(code, "$mod cannot divide by zero")

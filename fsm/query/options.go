@@ -41,8 +41,6 @@ type Options struct {
 	Stored bool
 	// SchemaPaths makes the dotted names of a Stored $jsonSchema paths, as they are in a query.
 	SchemaPaths bool
-	// AfterStages marks a $group whose documents come from other stages, not from a query.
-	AfterStages bool
 
 	collator  *collation.Order // Collation, parsed
 	allowance *allowance       // see Shared
@@ -69,8 +67,6 @@ type parser struct {
 	// wholeFilter: the parser reads a filter of documents, which may have $near. nears counts those.
 	wholeFilter, geospatial bool
 	nears                   int
-	// leadingGroup: the parser reads a $group that MongoDB runs in its slot-based engine, which has other error codes.
-	leadingGroup bool
 }
 
 func newParser(opts Options) (*parser, error) {

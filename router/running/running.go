@@ -187,10 +187,14 @@ func (q *Query) Again(in *Query) {
 }
 
 // List gives the queries, those that have run longest first.
-func (s *Set) List() []api.RunningQuery { return s.ListOf("") }
+func (s *Set) List() []api.RunningQuery { return s.list(func(*Query) bool { return true }) }
 
-// ListOf is List for the queries of one user. An empty name selects all.
+// ListOf is List for the queries of one user.
 func (s *Set) ListOf(user string) []api.RunningQuery {
+	return s.list(func(q *Query) bool { return user != "" && q.User == user })
+}
+
+func (s *Set) list(selects func(*Query) bool) []api.RunningQuery {
 	if s == nil {
 		return nil
 	}
@@ -199,7 +203,7 @@ func (s *Set) ListOf(user string) []api.RunningQuery {
 	s.forgetLocked()
 	all := make([]api.RunningQuery, 0, len(s.all))
 	for _, q := range s.all {
-		if user == "" || q.User == user {
+		if selects(q) {
 			all = append(all, q.tellLocked())
 		}
 	}

@@ -13,9 +13,7 @@ import (
 )
 
 func readGroup(p *parser, spec doc.Raw) (stage, error) {
-	options := p.env.Query
-	options.AfterStages = p.collection == "" || len(p.stages) > 0
-	by, err := query.ParseGrouping(spec, options)
+	by, err := query.ParseGrouping(spec, p.env.Query)
 	if err != nil {
 		return nil, err
 	}

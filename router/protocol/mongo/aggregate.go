@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
@@ -14,8 +13,7 @@ import (
 func init() {
 	register("aggregate", command{
 		reads: true, writes: true, fields: shapes{
-			"aggregate": anything, "pipeline": anything, "cursor": anything, "explain": boolean | own,
-			"allowDiskUse": boolean | own, "bypassDocumentValidation": flag,
+			"aggregate": anything, "pipeline": anything, "cursor": anything, "explain": boolean, "allowDiskUse": boolean, "bypassDocumentValidation": flag,
 			"collation": object, "hint": anything, "let": object, "needsMerge": flag, "fromMongos": flag, "exchange": object, "runtimeConstants": object,
 			"isMapReduceCommand": flag, "querySettings": object, "includeQueryStatsMetrics": flag, "collectionUUID": anything,
 		},
@@ -34,9 +32,6 @@ func runAggregate(ctx context.Context, c *call, r *reply) error {
 	most, err := c.cursorOptions()
 	if err != nil {
 		return err
-	}
-	if c.flag("explain") && c.has("writeConcern") {
-		return refuse(codeFailedToParse, "Aggregation explain does not support the 'writeConcern' option")
 	}
 	if c.flag("explain") {
 		return c.explain(ctx, r, true, c.raw())
@@ -87,7 +82,7 @@ func (c *call) aggregateQuery(ctx context.Context) (q *engine.Query, err error) 
 	if isNumber(c.list[0].value) {
 		err = checkDatabase(c.db)
 	} else if q.Collection, err = c.target(); err == nil {
-		err = cmp.Or(c.checkPipelineHint(), c.checkOutName(), c.hintQuery(ctx, q))
+		err = cmp.Or(c.checkOutName(), c.hintQuery(ctx, q))
 	}
 	if err != nil {
 		return nil, err
@@ -101,32 +96,6 @@ func (c *call) aggregateQuery(ctx context.Context) (q *engine.Query, err error) 
 		return in.ID, in.Body, err
 	}}
 	return q, err
-}
-
-// checkPipelineHint rejects a hint that the first stage cannot follow.
-func (c *call) checkPipelineHint() error {
-	if !c.has("hint") || c.get("hint").Equal(doc.EmptyMap()) {
-		return c.rejectNullHint()
-	}
-	first, _ := doc.Element(c.get("pipeline"), 0)
-	if named(first, "$geoNear") && naturalHint(c.get("hint")) != 0 {
-		return refuse(codeBadValue, "$geoNear needs an index, so it cannot have a $natural hint")
-	}
-	if !named(first, "$match") {
-		return nil
-	}
-	filter, err := query.ParseFilter(fieldOf(first, "$match"), c.options().WithText())
-	if err == nil && filter.Text() != nil { // the pipeline's parser reports the errors
-		return refuse(codeBadValue, "$text cannot be combined with a hint")
-	}
-	return nil
-}
-
-func (c *call) rejectNullHint() error {
-	if c.named("hint") && !c.has("hint") {
-		return refuse(codeFailedToParse, "Hint must be a string or an object")
-	}
-	return nil
 }
 
 // checkOutName rejects the targets of $out that fail only at MongoDB's final rename, with the code of that.
@@ -166,7 +135,7 @@ func (c *call) stageCollection(db, name string) (string, error) {
 // cursorOptions reads {"cursor": {"batchSize": n}}.
 func (c *call) cursorOptions() (most int, err error) {
 	v := c.get("cursor")
-	if !c.named("cursor") {
+	if !c.named("cursor") || v == nil && c.flag("explain") {
 		if c.flag("explain") {
 			return firstBatch, nil
 		}

@@ -117,7 +117,7 @@ func (c *call) bulkStatement(ctx context.Context, index int, raw doc.Raw, spaces
 	if err != nil {
 		return st, err
 	}
-	if hint := fieldOf(raw, "hint"); hint != nil && hint.Kind() != doc.KindString && hint.Kind() != doc.KindMap {
+	if hint := f.get("hint"); hint != nil && hint.Kind() != doc.KindString && hint.Kind() != doc.KindMap {
 		return st, refuse(codeFailedToParse, "Hint must be a string or an object")
 	}
 	if err := checkUpdate(fieldOf(raw, "updateMods")); err != nil {

@@ -54,7 +54,7 @@ var streamStages = map[string]bool{
 // streamOptions are those of $changeStream.
 var streamOptions = shapes{
 	"fullDocument": text, "fullDocumentBeforeChange": text, "resumeAfter": object, "startAfter": object, "startAtOperationTime": stamp,
-	"allChangesForCluster": boolean | own, "showExpandedEvents": boolean | own,
+	"allChangesForCluster": boolean, "showExpandedEvents": boolean,
 }
 
 // streamEvents is a pipeline's source without an end: no document means that there is none now.

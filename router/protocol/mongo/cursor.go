@@ -449,13 +449,11 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 		return err
 	}
 	ctx = cur.lookups.With(ctx)
-	awaits := cur.stream != nil || cur.tail != nil && cur.tail.awaits
-	if !awaits && c.has("maxTimeMS") {
-		ended = false
-		return refuse(codeBadValue, "cannot set maxTimeMS on getMore command for a non-awaitData cursor")
-	}
 	if cur.tail != nil {
-		cur.tail.begin(c)
+		if err := cur.tail.begin(c); err != nil {
+			ended = false
+			return err
+		}
 	}
 	if c.indexHints = cur.indexHints; c.indexHints != nil {
 		ctx = c.limitIndexes(ctx)

@@ -269,12 +269,8 @@ func runCount(ctx context.Context, c *call, r *reply) error {
 // countQuery decodes a count.
 func (c *call) countQuery(ctx context.Context) (*engine.Query, error) {
 	q, err := c.filtered(ctx, "query")
-	err = cmp.Or(err, c.rejectNullHint())
 	if err != nil {
 		return nil, err
-	}
-	if c.named("limit") && !c.has("limit") {
-		return nil, refuse(codeBadValue, "limit value is not a valid number: null")
 	}
 	limit := c.number("limit")
 	if v := c.get("limit"); v != nil && (!isNumber(v) || limit == math.MinInt64 && isWhole(v)) {
@@ -308,7 +304,6 @@ func runDistinct(ctx context.Context, c *call, r *reply) error {
 // distinctQuery decodes a distinct.
 func (c *call) distinctQuery(ctx context.Context) (*engine.Query, error) {
 	q, err := c.filtered(ctx, "query")
-	err = cmp.Or(err, c.rejectNullHint())
 	if err != nil {
 		return nil, err
 	}

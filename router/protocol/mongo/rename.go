@@ -33,9 +33,6 @@ func runRename(ctx context.Context, c *call, _ *reply) error {
 	if err != nil {
 		return err
 	}
-	if c.isNull("dropTarget") {
-		return refuse(codeTypeMismatch, "renameCollection: dropTarget must be a bool or a UUID, not null")
-	}
 	var targetUUID []byte
 	if c.get("dropTarget").Kind() != doc.KindBool {
 		if targetUUID, err = c.uuid("dropTarget"); err != nil {

@@ -46,8 +46,6 @@ func TestRequestChecks(t *testing.T) {
 	k.steps(
 		step{bulk(`{"delete":0,"filter":{}}`, `,"collectionUUID":`+someUUID), failsWith(361)},
 		step{`{"drop":"c","collectionUUID":` + someUUID + `}`, failsWith(361)},
-		step{bulk(`{"delete":0,"filter":{},"hint":null}`, ``), failsWith(9)},
-		step{`{"findAndModify":"c","remove":true,"hint":null}`, failsWith(9)},
 		step{bulk(`{"update":0,"filter":{},"updateMods":null}`, ``), failsWith(9)},
 		step{bulk(`{"remove":0}`, ``), failsWith(40415)},
 		step{`{"count":"c"}`, `"n":2`},
@@ -56,8 +54,6 @@ func TestRequestChecks(t *testing.T) {
 		step{numbered(`"commitTransaction":1`, `9223372036854775807`), failsWith(50768)},
 		step{numbered(`"insert":"c","documents":[{}]`, `1`), succeeds},
 		step{`{"dropIndexes":"c","index":null}`, failsWith(14)},
-		step{`{"renameCollection":"d.c","to":"d.b","dropTarget":null,"$db":"admin"}`, failsWith(14)},
-		step{`{"collMod":"c","expireAfterSeconds":null}`, failsWith(14)},
 		step{`{"collMod":"c","dryRun":true}`, failsWith(72)},
 		step{`{"convertToCapped":"a$b","size":1}`, failsWith(26)},
 		step{`{"validateDBMetadata":1,"apiParameters":{"version":"1"},"db":"a b"}`, failsWith(13280)},
@@ -74,7 +70,6 @@ func TestRejectedCommandsKeepTheCursor(t *testing.T) {
 	_, k := indexedCluster(t, 1)
 	id := regexp.MustCompile(`"id":(\d+)`).FindStringSubmatch(k.ask(`{"find":"c","batchSize":0,"$db":"d"}`))[1]
 	k.steps(
-		step{`{"getMore":` + id + `,"collection":"c","maxTimeMS":1}`, failsWith(2)},
 		step{`{"killCursors":"c","cursors":[` + id + `,"x"]}`, failsWith(14)},
 		step{`{"killCursors":"c","cursors":[null,` + id + `]}`, `"cursorsKilled":[` + id},
 	)

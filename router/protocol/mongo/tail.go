@@ -66,10 +66,14 @@ func (c *call) openTail(ctx context.Context, q *engine.Query) (pipeline.Source, 
 }
 
 // begin prepares the batch of a getMore.
-func (t *tailable) begin(c *call) {
+func (t *tailable) begin(c *call) error {
+	if !t.awaits && c.has("maxTimeMS") {
+		return refuse(codeBadValue, "cannot set maxTimeMS on getMore command for a non-awaitData cursor")
+	}
 	if t.wait, t.fresh = 0, true; t.awaits && len(t.docs) == 0 {
 		t.wait = c.streamWait()
 	}
+	return nil
 }
 
 // dead reports whether the collection was empty when the cursor was opened, which ends it in MongoDB too.

@@ -233,8 +233,6 @@ func (c *call) modifySeries(ctx context.Context, d *api.Descriptor) error {
 	switch {
 	case err != nil:
 		return err
-	case c.isNull("expireAfterSeconds"):
-		return refuse(codeTypeMismatch, `collMod: expireAfterSeconds must be a number or "off", not null`)
 	case series == nil && expiry == nil && !c.has("timeseries") && named(storedOnly(d), optionClustered):
 		return nil // its TTL is always off
 	case series == nil && (c.has("timeseries") || c.has("expireAfterSeconds")):

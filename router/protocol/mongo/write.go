@@ -159,11 +159,7 @@ func (c *call) statement(ctx context.Context, collection string, f *fields, filt
 		Collection: collection, Filter: f.checkedMap(filter), Multi: multi, Let: c.get("let"),
 		Collation: f.get("collation"), Sort: f.get("sort"), ArrayFilters: f.get("arrayFilters"), Upsert: f.flag("upsert"),
 	}
-	hint := f.get("hint")
-	if f.isNull("hint") { // a write rejects it
-		hint = doc.AppendNull(nil)
-	}
-	st.Err = c.hintStatement(ctx, hint, &st)
+	st.Err = c.hintStatement(ctx, f.get("hint"), &st)
 	return st
 }
 
