@@ -49,6 +49,20 @@ func intPower(base, exponent int64) float64 {
 // wide has room for digits that are rounded away at the end.
 var wide = apd.Context{Precision: 45, MaxExponent: apd.MaxExponent, MinExponent: apd.MinExponent, Rounding: apd.RoundHalfEven}
 
+func decimalPower(a, b number) *apd.Decimal {
+	base, exponent := a.decimal(), b.decimal()
+	z := new(apd.Decimal)
+	if exponent.Form == apd.Infinite && base.Form != apd.NaN { // the library takes that exponent for 0
+		side := z.Abs(base).Cmp(apd.New(1, 0))
+		return floatDecimal(math.Pow(float64(1+side), b.float()), 1)
+	}
+	_, err := decimals.Pow(z, base, exponent)
+	if err != nil || base.Form == apd.Infinite && z.Form == apd.NaN { // out of range, or no number
+		return floatDecimal(math.Pow(a.float(), b.float()), 17)
+	}
+	return z
+}
+
 func decimalSqrt(z, x *apd.Decimal) error {
 	if _, err := wide.Sqrt(z, x); err != nil {
 		return err
@@ -100,8 +114,9 @@ func shorten(d *apd.Decimal, exp int32) {
 func shortenExact(d *apd.Decimal, exp int32) {
 	var short apd.Decimal
 	short.Set(d)
-	if shorten(&short, exp); short.NumDigits() <= 17 {
-		d.Set(&short)
+	shorten(&short, apd.MaxExponent)
+	if short.NumDigits() <= 17 {
+		shorten(d, exp)
 	}
 }
 

@@ -379,7 +379,8 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 	}
 	x.op, x.at, x.foreign = op, at, p.Foreign
 	p.noteCall(x)
-	if slices.Contains([]string{"$setUnion", "$setIntersection", "$bitAnd", "$bitOr", "$bitXor", "$min", "$max"}, name) { // MongoDB evaluates their constants last
+	commutes := slices.Contains([]string{"$setIntersection", "$bitAnd", "$bitOr", "$bitXor", "$min", "$max"}, name)
+	if commutes || name == "$setUnion" && p.collator == nil { // MongoDB evaluates their constants last
 		x.args = slices.Concat(slices.DeleteFunc(slices.Clone(x.args), (*expr).isConstant), slices.DeleteFunc(x.args, func(arg *expr) bool { return !arg.isConstant() }))
 	}
 	if op.varies {

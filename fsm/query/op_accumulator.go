@@ -48,7 +48,9 @@ func spread(args []doc.Raw) iter.Seq[doc.Raw] {
 func opSum(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	t := sumTally{mean: x.op.name == "$avg"}
 	for v := range spread(args) {
-		t.addNumber(v)
+		if n, ok := numberOf(v); ok {
+			t.total.add(n)
+		}
 	}
 	return t.result(e), nil
 }

@@ -337,10 +337,7 @@ func opPow(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	}
 	switch widest := max(a.width, b.width); widest {
 	case widthDecimal:
-		d := new(apd.Decimal)
-		if _, err := decimals.Pow(d, a.decimal(), b.decimal()); err != nil { // out of range, or no number
-			d = floatDecimal(math.Pow(a.float(), b.float()), 17)
-		}
+		d := decimalPower(a, b)
 		if x.foreign {
 			d = padded(d)
 		}

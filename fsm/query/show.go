@@ -59,6 +59,8 @@ type projector struct {
 	pairs []pair // fields of the maps that are being made
 	used  int    // the most pairs that close has seen
 	err   error
+
+	nested bool // within an array that is an element of an array, which $slice does not reach
 }
 
 type pair struct {
@@ -110,7 +112,10 @@ func (w *projector) project(s *shown, v doc.Raw) doc.Raw {
 	switch v.Kind() {
 	case doc.KindArray:
 		return w.elements(v, func(v doc.Raw) (doc.Raw, bool) {
+			outer := w.nested
+			w.nested = outer || v.Kind() == doc.KindArray
 			v = w.project(s, v)
+			w.nested = outer
 			return v, v != nil || s.computes
 		})
 	case doc.KindMap:
@@ -152,7 +157,7 @@ func (w *projector) project(s *shown, v doc.Raw) doc.Raw {
 }
 
 func (w *projector) slice(s *shown, v doc.Raw) doc.Raw {
-	if v.Kind() != doc.KindArray {
+	if v.Kind() != doc.KindArray || w.nested && w.opts.Foreign {
 		return v
 	}
 	n := int64(v.Len())

@@ -27,7 +27,7 @@ func (t *sumTally) addNumber(v doc.Raw) {
 	if !ok {
 		return
 	}
-	if t.mean && n.width == widthLong { // counts with the digits of a double
+	if t.mean && n.width == widthLong { // as in the sums that materialized views have stored
 		n = number{width: widthFloat, f: float64(n.i)}
 	}
 	t.total.add(n)

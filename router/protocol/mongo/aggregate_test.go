@@ -70,6 +70,14 @@ func TestExpressionResults(t *testing.T) {
 	for _, c := range [][2]string{
 		{`{"$pow":[{"$numberDecimal":"-3"},3]}`, `"-27.00000000000000000000000000000000"`},
 		{`{"$pow":[{"$numberDecimal":"0"},"$a"]}`, `"0E-6176"`},
+		{`{"$pow":[3,{"$numberDecimal":"Infinity"}]}`, `"Infinity"`},
+		{`{"$pow":[-3,{"$numberDecimal":"-Infinity"}]}`, `"0E-6176"`},
+		{`{"$pow":[{"$numberDecimal":"1.00000000000000000001"},{"$numberDecimal":"Infinity"}]}`, `"Infinity"`},
+		{`{"$pow":[-1,{"$numberDecimal":"Infinity"}]}`, `"1.000000000000000000000000000000000"`},
+		{`{"$pow":[{"$numberDecimal":"-Infinity"},3]}`, `"-Infinity"`},
+		{`{"$pow":[{"$numberDecimal":"-Infinity"},0.5]}`, `"Infinity"`},
+		{`{"$sqrt":{"$numberDecimal":"1.000000000000000000000000000000000E+40"}}`, `"1.00000000000000000E+20"`},
+		{`{"$avg":[9007199254740993,-9007199254740992]}`, `"x":0.5`},
 		{`{"$toDouble":"-0xff"}`, `"x":-255.0`},
 		{`{"$toDouble":"+0X1.8"}`, `"x":1.5`},
 		{`{"$toDouble":"0xff"}`, failsWith(241)},
@@ -92,5 +100,22 @@ func TestNullOptionsAreAbsent(t *testing.T) {
 		step{`{"distinct":"c","key":"a","hint":null}`, succeeds},
 		step{`{"findAndModify":"c","remove":true,"hint":null}`, succeeds},
 		step{`{"collMod":"c","expireAfterSeconds":null}`, succeeds},
+	)
+}
+
+func TestSliceSkipsNestedArrays(t *testing.T) {
+	_, k := indexedCluster(t, 1)
+	k.steps(
+		step{`{"insert":"n","documents":[{"_id":1,"l":[[{"v":[5,4]}],{"v":[1,2]}]}]}`, succeeds},
+		step{`{"find":"n","projection":{"l.v":{"$slice":1}}}`, `"l":[[{"v":[5,4]}],{"v":[1]}]`},
+	)
+}
+
+func TestSetUnionKeepsItsOrderUnderACollation(t *testing.T) {
+	const stage = `{"$project":{"x":{"$setUnion":[4,"$missing"]}}}`
+	_, k := indexedCluster(t, 1)
+	k.steps(
+		step{aggregateOf(stage), `"x":null`},
+		step{aggregateOf(stage, `"collation":{"locale":"en"}`), failsWith(17043)},
 	)
 }
