@@ -182,6 +182,9 @@ func (s *Session) AwaitIndex(ctx context.Context, collection, name string) (x ap
 	case !exists:
 		e = api.Refuse(api.CodeIndexNotFound, "%s: the index %s was dropped during its build", collection, name)
 	}
+	if x.Failed != "" && s.caller != nil {
+		x.Failed = s.e.Auth.RedactFailure(s.caller, collection, x.Failed)
+	}
 	return x, e
 }
 

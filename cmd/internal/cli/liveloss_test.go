@@ -106,6 +106,29 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		m.equal()
 	})
 
+	t.Run("named clustered index", func(t *testing.T) {
+		m := begin(t)
+		clustered := bsonOf("key", bsonOf("_id", 1), "unique", true, "name", "cl")
+		m.must(nil, m.source.CreateCollection(ctx, "c", options.CreateCollection().SetClusteredIndex(clustered)))
+		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", 1)))
+		m.once(exit.OK)
+	})
+
+	t.Run("updated metaField and repeated IDs", func(t *testing.T) {
+		m := begin(t)
+		series := options.TimeSeries().SetTimeField("at").SetMetaField("m")
+		m.must(nil, m.source.CreateCollection(ctx, "c", options.CreateCollection().SetTimeSeriesOptions(series)))
+		c := m.source.Collection("c")
+		m.must(c.InsertOne(ctx, bsonOf("_id", 1, "at", time.Now(), "m", bsonOf("b", 1))))
+		m.must(c.UpdateMany(ctx, bsonOf("m.b", 1), bsonOf("$set", bsonOf("m.a", bsonOf("k", 1, "c", 1)))))
+		m.once(exit.OK)
+		if program != "" { // only MongoDB can store this
+			m.must(c.InsertOne(ctx, bsonOf("_id", 1, "at", time.Now(), "m", 2)))
+			m.idb(exit.Incomplete, append(m.args[:3:3], "--check"))
+			m.once(exit.Incomplete, "_id 1: several documents of the time series")
+		}
+	})
+
 	t.Run("unique index dropped at the source", func(t *testing.T) {
 		m := begin(t)
 		c := m.source.Collection("c")

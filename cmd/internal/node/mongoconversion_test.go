@@ -31,7 +31,10 @@ func TestMongoUniqueConversion(t *testing.T) {
 		{insert, `"n":1`},
 		remove,
 
-		// This index remains of an interrupted command.
+		// This index remains of an interrupted command, which is undone, and then repeated.
+		{create(`"key":{"a":1},"name":"a~next","prepareUnique":true`), ok},
+		{modify(`"prepareUnique":false`), ok},
+		listed(``),
 		{create(`"key":{"a":1},"name":"a~next","unique":true`), ok},
 		{modify(`"prepareUnique":true`), ok},
 		{modify(`"unique":true`), `"unique_new":true`},
@@ -45,6 +48,7 @@ func TestMongoUniqueConversion(t *testing.T) {
 
 		{create(`"key":{"b":1},"name":"b","prepareUnique":true`), ok},
 		{insert, `index: b dup key`},
+		{create(`"key":{"b":1},"name":"b","unique":true`), `"code":86`},
 		{create(`"key":{"h":"hashed"},"name":"h","prepareUnique":true`), `"code":16764`},
 		{create(`"key":{"g":1},"name":"g","global":true`), ok},
 		{create(`"key":{"g":1},"name":"g"`), ok},

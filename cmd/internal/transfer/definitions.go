@@ -53,7 +53,8 @@ func addIndexes(ctx context.Context, coll *client.Collection, defined []doc.Raw)
 		return nil, err
 	}
 	for _, d := range defined {
-		if indexName(d) == "_id_" {
+		clustered, _ := doc.Field(d, "clustered")
+		if isClustered, _ := clustered.Bool(); isClustered || indexName(d) == "_id_" {
 			continue
 		}
 		planned, _, err := mongodb.PlanIndex(have, d, true)

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/router"
 )
 
 // liveDifference is how a document of the target differs from the source.
@@ -112,7 +113,7 @@ func (m *liveCopy) compareBatch(ctx context.Context, p *livePart, documents []dr
 			shared++
 		}
 		switch {
-		case bytes.Equal(stored[i], doc.Shown(item.body)), m.isRejected(p, item.id):
+		case bytes.Equal(p.comparable(stored[i]), p.comparable(doc.Shown(item.body))), m.isRejected(p, item.id):
 		case stored[i] != nil:
 			p.addDifference(item.id, differsInTarget)
 		case p.mayHaveExpired(item.body):
@@ -122,6 +123,18 @@ func (m *liveCopy) compareBatch(ctx context.Context, p *livePart, documents []dr
 		}
 	}
 	return shared + uint64(len(expired)), m.applyItems(ctx, p, expired, nil)
+}
+
+// comparable sorts the metaField of a time series, which MongoDB leaves unsorted after an update.
+func (c liveCollection) comparable(body doc.Raw) doc.Raw {
+	if !c.isSeries() {
+		return body
+	}
+	meta, hasMeta := c.options.Lookup("timeseries", "metaField").StringValueOK()
+	if sorted := router.WithSortedMeta(body, meta); hasMeta && sorted != nil {
+		return sorted
+	}
+	return body
 }
 
 // onlyInTarget calls visit with batches of the IDs that the target has and the source lacks.

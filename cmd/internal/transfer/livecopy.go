@@ -513,14 +513,14 @@ func (m *liveCopy) copyPart(ctx context.Context, p *livePart) error {
 }
 
 // nextDocuments returns the next batch of a cursor in _id order, or none at its end. last is the key of the
-// previous document. A sharded source can have one _id on several shards; all but the first are rejected.
+// previous document. A sharded source or a time series can repeat an _id; all but the first are rejected.
 func (m *liveCopy) nextDocuments(ctx context.Context, p *livePart, cur *mongo.Cursor, last *liveKey) (documents []driver.Raw, err error) {
 	previous, _ := last.id()
 	for size := 0; size < importBatchBytes && len(documents) < importBatchDocs && cur.Next(ctx); {
 		*last = keyOfDocument(cur.Current)
 		id, _ := last.id()
 		if id == previous {
-			if err := m.reject(ctx, p, *last, record{bson: cur.Current}.text(), errDuplicateID); err != nil {
+			if err := m.reject(ctx, p, *last, record{bson: cur.Current}.text(), p.duplicateID()); err != nil {
 				return nil, err
 			}
 			continue

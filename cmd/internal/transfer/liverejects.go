@@ -25,6 +25,17 @@ type liveRejection struct {
 
 var errDuplicateID = errors.New("several shards of the source have a document with this _id, and idb can store only one (change or delete the others)")
 
+var errRepeatedID = errors.New("several documents of the time series have this _id, and idb can store only one " +
+	"(export it without _id, and import the file)")
+
+// duplicateID returns the error for a second document with one _id.
+func (c liveCollection) duplicateID() error {
+	if c.isSeries() {
+		return errRepeatedID
+	}
+	return errDuplicateID
+}
+
 // rejectionPrefix begins the state IDs of a collection's rejections. Names and IDs are hashed because together
 // they can exceed the length of an ID.
 func (m *liveCopy) rejectionPrefix(p *livePart) string {

@@ -23,7 +23,7 @@ const (
 // the documents that are rejected.
 func (k *liveCheck) documents(ctx context.Context, c liveCollection) error {
 	namespace := c.database + "." + c.collection
-	sample, err := k.from.sample(ctx, c)
+	sample, repeated, err := k.from.sample(ctx, c)
 	if rejected, ok := errors.AsType[mongo.CommandError](err); ok && rejected.Code != 0 {
 		k.Unchecked = append(k.Unchecked, "the documents of "+namespace+": "+rejected.Message)
 		return nil
@@ -33,37 +33,45 @@ func (k *liveCheck) documents(ctx context.Context, c liveCollection) error {
 	k.Documents += len(sample)
 	scratch := k.scratch.Database(c.database).Collection(c.collection)
 	failures := 0
-	err = insertSample(ctx, scratch, sample, func(document driver.Raw, why string) {
+	reject := func(document driver.Raw, why string) {
 		failures++
 		if failures <= namedDocuments {
 			k.report(namespace, fmt.Sprintf("document with _id %s", keyOfDocument(document)), why)
 		} else {
 			k.report(namespace, "another document", "it cannot be stored either")
 		}
-	})
+	}
+	for _, document := range repeated {
+		reject(document, errRepeatedID.Error())
+	}
+	err = insertSample(ctx, scratch, sample, reject)
 	if err == nil && len(sample) > 0 { // the profiled commands run on empty collections
 		_, err = scratch.DeleteMany(ctx, driver.D{})
 	}
 	return err
 }
 
-// sample returns different random documents of a collection.
-func (s *liveSource) sample(ctx context.Context, c liveCollection) (sample []driver.Raw, err error) {
+// sample returns random documents with different IDs, and those of a time series that repeat one of the IDs.
+func (s *liveSource) sample(ctx context.Context, c liveCollection) (sample, repeated []driver.Raw, err error) {
 	stages := driver.A{driver.M{"$sample": driver.M{"size": sampleDocuments}}}
 	cur, err := s.collection(c).Aggregate(ctx, stages, options.Aggregate().SetAllowDiskUse(true))
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer cur.Close(ctx)
-	seen := map[string]bool{}
+	seen := map[string]driver.Raw{}
 	for bytes := 0; bytes < sampleBytes && cur.Next(ctx); bytes += len(cur.Current) {
 		key := string(keyOfDocument(cur.Current))
-		if !seen[key] {
-			sample = append(sample, slices.Clone(cur.Current))
+		document := slices.Clone(cur.Current)
+		switch {
+		case seen[key] == nil:
+			seen[key] = document
+			sample = append(sample, document)
+		case c.isSeries() && !slices.Equal(seen[key], document): // $sample can return one document twice
+			repeated = append(repeated, document)
 		}
-		seen[key] = true
 	}
-	return sample, cur.Err()
+	return sample, repeated, cur.Err()
 }
 
 // insertSample calls reject for each document that cannot be stored. A validator may be newer than a document,

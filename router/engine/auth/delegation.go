@@ -55,8 +55,7 @@ func (s Scope) UsesDatabaseOf(collection string) bool {
 
 // Administers reports whether the scope may see and change the user or role of a name.
 func (s Scope) Administers(name string) bool {
-	db, _, dotted := strings.Cut(name, ".")
-	dotted = dotted && !strings.Contains(db, "@") // ada@example.com belongs to no database
+	db, _, dotted := CutAccount(name)
 	return s.Has(api.RightUsers, "") || dotted && s.Holds(api.Grant{Rights: api.RightUsers, On: db + ".*"})
 }
 

@@ -1,10 +1,12 @@
 package auth
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router"
 )
 
@@ -25,13 +27,25 @@ func (s Scope) readableByID(collection string) []string {
 	return s.Readable(collection)
 }
 
+func (s Scope) readsWhole(collection string) bool {
+	return slices.Contains(s.Readable(collection), "") && !s.Restricted(collection)
+}
+
+// RedactFailure returns the reason of a failed index build as a caller may see it. It keeps MongoDB's code.
+func (r *Authorizer) RedactFailure(caller *Principal, collection, reason string) string {
+	if r.ScopeOf(caller).readsWhole(collection) {
+		return reason
+	}
+	if code := index.MisfitCode(reason); code != 0 {
+		return fmt.Sprintf("%s (code %d)", failedIndex, code)
+	}
+	return failedIndex
+}
+
 // RedactReply removes IDs and values of unreadable documents from a response.
 func (r *Authorizer) RedactReply(caller *Principal, req, reply api.Message) {
 	name, _ := collectionOf(req)
-	restricted := func() bool {
-		s := r.ScopeOf(caller)
-		return !slices.Contains(s.Readable(name), "") || s.Restricted(name)
-	}
+	restricted := func() bool { return !r.ScopeOf(caller).readsWhole(name) }
 	switch m := reply.(type) {
 	case *api.WriteReply:
 		for i := range m.Results {

@@ -38,11 +38,14 @@ func (c *call) duplicated(ctx context.Context, collection string, document doc.R
 		return err // of a unique field
 	}
 	name, _, _ := strings.Cut(text[at+len(of):], ")")
-	described, _ := c.describe(ctx, collection)
-	if described == nil {
+	var have []api.IndexInfo
+	if described, _ := c.describe(ctx, collection); described != nil {
+		have = slices.Clone(described.Indexes)
+	} else if stored, exists := c.s.o.Engine.Opts.Placement.View().Collection(collection); exists {
+		have = stored.IndexInfos() // the user may only write, but the error names the index and its fields
+	} else {
 		return err
 	}
-	have := slices.Clone(described.Indexes)
 	for i := range have {
 		have[i].Failed = "" // a failed build rejects writes until it is removed
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
@@ -27,7 +28,10 @@ var optionDefaults = map[string]doc.Raw{
 
 // conflicts says whether an index exists, or why it cannot exist beside the others.
 func conflicts(have []doc.Raw, index doc.Raw) (exists bool, err error) {
-	isSame := func(old doc.Raw) bool { return sameIndexKey(old, index) && sameOptions(old, index, signature) }
+	isSame := func(old doc.Raw) bool {
+		isOnlyPrepared := catalog.IsPrepared(old) && !catalog.IsPrepared(index)
+		return sameIndexKey(old, index) && sameOptions(old, index, signature) && !isOnlyPrepared
+	}
 	isText := func(index doc.Raw) bool { return slices.Contains(kindsOf(index), "text") }
 	for _, old := range have {
 		if indexName(old) == "_id_" && sameIndexKey(old, index) {

@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/engine/auth"
 )
 
 const dataRights = api.RightRead | api.RightWrite | api.RightManage
@@ -46,21 +47,15 @@ var commonActions = []string{"changeOwnPassword", "killCursors", "listCollection
 
 // accountName is idb's name for a user or a role of a database, as catalog.Name is for a collection.
 func accountName(db, name string) string {
-	if _, _, named := cutDatabase(name); (db == "admin" || db == "$external") && !named {
+	if _, _, named := auth.CutAccount(name); (db == "admin" || db == "$external") && !named {
 		return name
 	}
-	return strings.Replace(db, "$external", "admin", 1) + "." + name
-}
-
-// cutDatabase divides a name at its first dot, unless that is in the domain of an email address.
-func cutDatabase(account string) (db, name string, found bool) {
-	db, name, found = strings.Cut(account, ".")
-	return db, name, found && !strings.Contains(db, "@")
+	return auth.JoinAccount(strings.Replace(db, "$external", "admin", 1), name)
 }
 
 // splitAccount is the inverse of accountName.
 func splitAccount(account string) (db, name string) {
-	if db, name, found := cutDatabase(account); found && name != "" && checkDatabase(db) == nil {
+	if db, name, found := auth.CutAccount(account); found && name != "" && checkDatabase(db) == nil {
 		return db, name
 	}
 	return "admin", account

@@ -7,7 +7,6 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router/catalog"
-	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 // checkText validates the definition of a text index.
@@ -40,12 +39,6 @@ func (s *indexSpec) checkText() error {
 // {_fts: "text", _ftsx: 1}, and read its fields from the weights.
 func ListedIndex(definition doc.Raw) doc.Raw {
 	definition = catalog.WithoutImpliedUnique(definition)
-	for _, bound := range []string{"min", "max"} { // of a 2d index
-		n, isInt := fieldOf(definition, bound).Int()
-		if isInt {
-			definition = pipeline.SetField(definition, bound, doc.AppendFloat(nil, float64(n)))
-		}
-	}
 	fields, weights := splitTextKey(definition)
 	if weights == nil {
 		return definition

@@ -1,6 +1,7 @@
 package mongo
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
@@ -51,8 +52,11 @@ func (c *call) convertedIndex(r *reply, f *fields, old doc.Raw) (doc.Raw, error)
 // uniquenessChanges returns the change that gives an index the definition of convertedIndex, if there is one.
 func (c *call) uniquenessChanges(r *reply, d *api.Descriptor, f *fields, old doc.Raw) ([]api.AlterRequest, error) {
 	converted, err := c.convertedIndex(r, f, old)
-	if converted == nil {
+	if err != nil {
 		return nil, err
+	}
+	if converted == nil {
+		return c.abandonSuccessor(d, f, catalog.IndexName(indexName(old))), nil
 	}
 	have := definition.IndexNamed(d, catalog.IndexName(indexName(old)))
 	x := api.IndexInfo{Spec: have.Spec, Definition: converted}
@@ -77,6 +81,16 @@ func (c *call) uniquenessChanges(r *reply, d *api.Descriptor, f *fields, old doc
 	return nil, refuse(codeInvalidOptions, "collMod: index %s cannot be converted: %s", indexName(old), obstacle)
 }
 
+// abandonSuccessor returns the change by which prepareUnique: false undoes an interrupted conversion, if there is one.
+func (c *call) abandonSuccessor(d *api.Descriptor, f *fields, name string) []api.AlterRequest {
+	next := definition.IndexNamed(d, catalog.IndexName(name+successorSuffix))
+	undoes := f.has("prepareUnique") && !f.flag("prepareUnique") && !c.flag("dryRun")
+	if !undoes || next == nil || !catalog.IsPrepared(next.Definition) {
+		return nil
+	}
+	return []api.AlterRequest{{Name: d.Collection.Name, Action: api.AlterDropIndex, Index: *next}}
+}
+
 // convertIndex makes a change of uniquenessChanges. After an interruption, a repetition finds the successor.
 func (c *call) convertIndex(ctx context.Context, d *api.Descriptor, change api.AlterRequest) error {
 	x := change.Index
@@ -88,9 +102,13 @@ func (c *call) convertIndex(ctx context.Context, d *api.Descriptor, change api.A
 	x.Spec.Expires, x.Spec.ExpireAfter = false, 0 // an abandoned successor must not delete documents
 	x.Definition = catalog.WithOption(x.Definition, "name", doc.AppendString(nil, x.Spec.Name))
 	err := c.buildIndex(ctx, change.Name, x)
+	if err == nil {
+		err = c.alter(ctx, change)
+	}
 	switch {
 	case err == nil:
-		return c.alter(ctx, change)
+	case hasCode(err, api.CodeIndexNotFound): // the index was changed or dropped meanwhile
+		return cmp.Or[error](c.dropIndex(ctx, change.Name, x.Spec.Name), refuse(codeIndexNotFound, "%v", err))
 	case wordOf(err).Code == codeDuplicateKey:
 		return refuse(codeCannotConvert, "collMod: prepareUnique needs an index without duplicates "+
 			"(remove them first): %s", wordOf(err).Text)
