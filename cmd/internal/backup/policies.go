@@ -107,15 +107,18 @@ func (r *restoring) setPolicy(ctx context.Context, name string, p api.Policy) er
 	return nil
 }
 
-// finish sets the policies that come after all documents. It sets all that it can.
+// finish sets the policies that come after all documents, and then the postponed TTL indexes. It sets all that it can.
 func (r *restoring) finish(ctx context.Context, parts []part) error {
 	var failed []error
+	unprotected := definition.Referenced{}
 	for i := range parts {
 		for _, x := range parts[i].plan.Last {
 			if err := r.apply(ctx, &parts[i], []definition.Change{x}); err != nil {
 				failed = append(failed, fmt.Errorf("%s: the documents are restored, but not the %s policy: %w", parts[i].Name, x.Policy.Kind, err))
+				unprotected.Add([]api.Policy{{Kind: x.Policy.Kind, Body: x.Policy.Body}})
 			}
 		}
 	}
+	failed = append(failed, r.startExpiry(ctx, parts, unprotected))
 	return errors.Join(failed...)
 }

@@ -84,6 +84,8 @@ type part struct {
 	Collection
 	files []File
 	plan  definition.Plan
+
+	expiring []Index // TTL indexes that follow the references
 }
 
 // LeftOut says that a restore takes a collection only if it is asked for by name. Another cluster has its
@@ -137,6 +139,9 @@ func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restor
 	r.reading = new(sync.Mutex)
 	if err := r.prepare(ctx, p); err != nil {
 		return nil, err
+	}
+	if !o.NoIndexes {
+		postponeExpiry(p.parts)
 	}
 	if err := r.collections(ctx, p.parts); err != nil {
 		return r.out, err

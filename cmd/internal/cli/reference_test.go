@@ -221,3 +221,32 @@ func TestDropDatabaseIsOneChange(t *testing.T) {
 	r.run(`put shop.alone y {}`)
 	r.exits(exit.NotFound, "get shop.alone x")
 }
+
+// Until a collection's references are back, its TTL index would delete restricted documents and leave orphans.
+func TestTTLIndexFollowsReferences(t *testing.T) {
+	t.Parallel()
+	r, dir := newRestoreRig(t), t.TempDir()
+	r.shopWithReference()
+	r.run("index create shop.customers seen --ttl 1h --name ttl --wait 1m")
+	r.run("backup create %s/b", dir)
+	r.run("export --folder %s/dump", dir)
+	for _, load := range []string{"backup restore %s/b", "import --folder %s/dump"} {
+		r.run("collection drop shop.orders --yes")
+		r.run("collection drop shop.customers --yes")
+		r.run(load, dir)
+		all, err := r.db.Describe(t.Context(), api.DescribeRequest{Indexes: true, Policies: true})
+		r.must(err)
+		var expiring, referenced uint64
+		for _, d := range all {
+			if d.Collection.Name == "shop.customers" && len(d.Indexes) == 1 && d.Indexes[0].Spec.Expires {
+				expiring = d.Indexes[0].CreatedAt
+			}
+			if p := d.Policy(api.PolicyReferences); p != nil {
+				referenced = p.Time
+			}
+		}
+		if referenced == 0 || expiring < referenced {
+			t.Errorf("%s: the TTL index is of %d, and the reference of %d", load, expiring, referenced)
+		}
+	}
+}

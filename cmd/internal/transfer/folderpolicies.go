@@ -66,7 +66,7 @@ func (m *Importer) define(ctx context.Context, meta *dumpMetadata, changes []def
 		case api.AlterCreate: // load has created the collection, unless it existed
 			err = m.checkOptions(ctx, x.Name, x.Options)
 		case api.AlterCreateIndex:
-			err = meta.createIndex(ctx, m.db.Collection(x.Name), &x.Index)
+			err = m.createIndex(ctx, x.Name, meta, &x.Index)
 		case api.AlterSetPolicy:
 			_ = m.setPolicy(ctx, x) // setPolicies tries again, and reports a failure
 			m.policies = append(m.policies, x)
@@ -128,6 +128,7 @@ func (m *Importer) setPolicies(ctx context.Context, jobs []importJob) error {
 			m.say("%s: the %s was not imported: %s", p.Name, policyName(p.Policy.Kind), exit.OneLine(err))
 		}
 	}
+	missing += m.startExpiry(ctx)
 	if missing > 0 {
 		return exit.With(exit.Incomplete, fmt.Errorf("%s not imported", display.Plural(missing, "definition")))
 	}
@@ -188,7 +189,7 @@ func (m *Importer) queuePolicies(ctx context.Context, meta *dumpMetadata, change
 			}
 		}
 		if x.Policy.Kind == api.PolicyTimeSeries && meta.timeIndex != nil { // it may delete documents
-			if err := meta.createIndex(ctx, coll, meta.timeIndex); err != nil {
+			if err := m.createIndex(ctx, x.Name, meta, meta.timeIndex); err != nil {
 				missing = append(missing, exit.OneLine(err))
 			}
 		}
@@ -222,6 +223,7 @@ func (m *Importer) addReferences(ctx context.Context, p definition.Change, jobs 
 		}
 		if err != nil {
 			missing++
+			m.unprotected[r.To] = true
 			m.say("%s: the reference of %s was not imported: %s", p.Name, r.Field, exit.OneLine(err))
 		}
 	}

@@ -115,6 +115,10 @@ type Importer struct {
 	rejects  io.Writer
 	wrote    bool                // some documents
 	policies []definition.Change // that follow all files
+
+	referenced  definition.Referenced // by the files
+	unprotected definition.Referenced // by references that could not be added
+	postponed   []postponedIndex
 }
 
 // Files imports files into one collection.
@@ -142,6 +146,7 @@ func (m *Importer) Folder(ctx context.Context, folder string, names []string) er
 // run imports files. incomplete is the error of those that were skipped.
 func (m *Importer) run(ctx context.Context, jobs []importJob, incomplete error) (err error) {
 	m.several = len(jobs) > 1
+	m.referenced, m.unprotected = referencedBy(jobs), definition.Referenced{}
 	if rejects, err := os.Stat(m.Rejects); err == nil && rejects.Mode().IsRegular() {
 		for _, job := range jobs {
 			if info, err := os.Stat(job.path); err == nil && os.SameFile(info, rejects) {

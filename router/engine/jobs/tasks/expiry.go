@@ -50,8 +50,11 @@ type ttlJob struct {
 }
 
 func (r *Tasks) ttlJobs(v *placement.View) []jobs.Job {
-	// A read-only collection gets its deletes from the cluster that writes it.
-	writable := slices.DeleteFunc(slices.Collect(v.Collections.Expiring()), func(c *placement.Collection) bool { return c.Replica })
+	// A read-only collection gets its deletes from the cluster that writes it. A temporary one may still lack the
+	// references that restrict them.
+	writable := slices.DeleteFunc(slices.Collect(v.Collections.Expiring()), func(c *placement.Collection) bool {
+		return c.Replica || api.IsTemporary(c.Name)
+	})
 	return indexJobs(slices.Values(writable), func(x *placement.Index) bool { return x.Spec.Expires },
 		func(c *placement.Collection, x *placement.Index) jobs.Job { return ttlJob{r, v, c, x} })
 }

@@ -325,3 +325,14 @@ func TestExpiryObservesReferences(t *testing.T) {
 		}
 	})
 }
+
+// The copies of a branch get their references after their indexes.
+func TestTemporaryCollectionsDoNotExpire(t *testing.T) {
+	ttl := []placement.Index{{ID: 1, Spec: api.IndexSpec{Name: "ttl", Expires: true}}}
+	for name, want := range map[string]int{"users": 1, api.TemporaryPrefix + "users": 0} {
+		all := placement.NewCollections(placement.Collection{ID: 1, Name: name, Indexes: ttl})
+		if got := len(new(Tasks).ttlJobs(placement.NewView(&placement.State{Collections: all}))); got != want {
+			t.Errorf("%s has %d TTL jobs", name, got)
+		}
+	}
+}
