@@ -5,6 +5,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/series"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -20,7 +21,7 @@ func Collation(c *placement.Collection, own doc.Raw) doc.Raw {
 	return collation.Simple
 }
 
-// ParseFilter parses a filter for the documents of a collection, with its Collation and as a SeriesFilter.
+// ParseFilter parses a filter for the documents of a collection, with its Collation and as a series.Filter.
 func ParseFilter(c *placement.Collection, raw []byte, o query.Options) (*query.Filter, error) {
 	o.Collation = Collation(c, o.Collation)
 	if collation.Simple.Equal(o.Collation) {
@@ -30,7 +31,7 @@ func ParseFilter(c *placement.Collection, raw []byte, o query.Options) (*query.F
 	if err != nil {
 		return nil, err
 	}
-	if either := SeriesFilter(c, raw); either != nil {
+	if either := series.Filter(c, raw); either != nil {
 		return query.ParseFilter(either, o)
 	}
 	return filter, nil

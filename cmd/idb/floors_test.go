@@ -43,6 +43,7 @@ var floors = map[string]int{
 	"fsm/collation": 1,
 	"fsm/plan":      1,
 	"fsm/merge":     1,
+	"fsm/series":    1,
 	"fsm":           2, // and fsm/mvcc
 	"shardgroup":    3,
 	"router":        4, // and router/engine

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/series"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -34,12 +35,13 @@ func Bind(v *placement.View, name string, c *placement.Collection, s *Subject) *
 		return nil
 	}
 	key := binding{policies: applying, name: strings.Clone(name), subject: string(s.Encode())}
+	key.meta = series.SortedField(c)
 	if len(v.Roles) > 0 {
 		key.roles = &v.Roles[0]
 	}
 	return bindings.get(key, func() (*Rules, int) {
 		own, _ := DecodeSubject([]byte(key.subject)) // s may refer to a request
-		rules := (&source{applying, grants{v, key.name}, cmp.Or(own, &Subject{}), r}).bind(nil)
+		rules := (&source{applying, grants{v, key.name}, cmp.Or(own, &Subject{}), r, key.meta}).bind(nil)
 		if !rules.Policy && r.ReadPrefixes == nil && r.WritePrefixes == nil {
 			return nil, len(key.subject)
 		}
@@ -52,7 +54,8 @@ type source struct {
 	policies [2]*Policy
 	grants   grants
 	subject  *Subject
-	prefixes Rules // has only the ID prefixes
+	prefixes Rules  // has only the ID prefixes
+	meta     string // series.SortedField
 }
 
 func (x *source) bind(values []doc.Raw) *Rules {
@@ -63,7 +66,7 @@ func (x *source) bind(values []doc.Raw) *Rules {
 		if p == nil {
 			continue
 		}
-		b := &binder{policy: p, subject: x.subject, collection: x.grants.name, table: table}
+		b := &binder{policy: p, subject: x.subject, collection: x.grants.name, table: table, meta: x.meta}
 		one, roles, restricts := p.combine(x.grants, b)
 		bound.narrow(&one.rule)
 		if p == x.policies[0] { // the other one is only for reads of the past
@@ -85,9 +88,9 @@ func (x *source) bind(values []doc.Raw) *Rules {
 
 // binding is all that a user's rules depend on.
 type binding struct {
-	policies      [2]*Policy
-	roles         *api.Role // the first of the cluster's, which views share until one changes
-	name, subject string
+	policies            [2]*Policy
+	roles               *api.Role // the first of the cluster's, which views share until one changes
+	name, subject, meta string
 }
 
 var (
@@ -194,14 +197,14 @@ func (p *Policy) combine(g grants, b *binder) (all *combination, roles []string,
 	for i, role := range roles {
 		r := p.rules[role]
 		b.reading = true
-		read := documents(roles[i:i+1], api.RightRead, b.branch(r.read), r.statesRead)
+		read := documents(roles[i:i+1], api.RightRead, b.filter(r.read), r.statesRead)
 		b.reading = false
 		right := writing
 		if g.have(roles[i:i+1], api.RightInsert) && !g.have(roles[i:i+1], api.RightWrite) {
 			right = api.RightInsert
 		}
-		write := documents(roles[i:i+1], right, b.branch(r.write), r.statesWrite)
-		own := rule{write: write, insert: b.branch(r.insert), update: b.branch(r.update), delete: b.branch(r.delete)}
+		write := documents(roles[i:i+1], right, b.filter(r.write), r.statesWrite)
+		own := rule{write: write, insert: b.filter(r.insert), update: b.filter(r.update), delete: b.filter(r.delete)}
 		if right != writing { // its documents must not widen the write permission of another role
 			own.insertsOnly, own.update, own.delete = true, noDocuments, noDocuments
 		}

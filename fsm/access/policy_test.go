@@ -243,3 +243,17 @@ func checkForwarding(t *testing.T, text, claims, document string) {
 		t.Fatalf("%s here, %s there: %v", doc.Raw(here.Body), doc.Raw(there.Body), err)
 	}
 }
+
+// A time series sorts the fields of its metaField, which must not change what a policy hides.
+func TestPolicyOfTimeSeries(t *testing.T) {
+	c := &placement.Collection{Name: "c", Policies: []api.Policy{
+		{Kind: api.PolicyAccess, Body: valueOf(t, `{"roles":{"r":{"read":{"m":{"$ne":{"b":1,"a":1}}}}}}`)},
+		{Kind: api.PolicyTimeSeries, Body: valueOf(t, `{"metaField":"m","metaOrder":"`+string(placement.MetaSorted)+`"}`)},
+	}}
+	rules := Bind(viewOfRoles, "c", c, &Subject{User: "ada", Roles: []string{"r"}})
+	for body, want := range map[string]bool{`{"m":{"a":1,"b":1}}`: false, `{"m":{"b":1,"a":1}}`: false, `{"m":{"a":2}}`: true} {
+		if got := rules.CanRead(&api.Document{ID: "x", Body: valueOf(t, body)}); got != want {
+			t.Errorf("%s is readable: %t", body, got)
+		}
+	}
+}

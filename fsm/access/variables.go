@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/series"
 )
 
 // Subject is the user for whom rules are bound.
@@ -113,6 +114,7 @@ var noDocuments = object("$alwaysFalse", doc.AppendInt(nil, 1))
 type binder struct {
 	policy  *Policy
 	subject *Subject // nil: the filters are only checked, with placeholders
+	meta    string   // series.SortedField of the collection
 
 	// For lookups.
 	collection string // that has the policy
@@ -123,6 +125,15 @@ type binder struct {
 	compared  []string // the fields that are compared with one
 	missing   bool     // the current condition has a variable without a value
 	err       error    // the first misplaced or unknown variable
+}
+
+// filter binds the filter of a rule.
+func (b *binder) filter(filter doc.Raw) doc.Raw {
+	bound := b.branch(filter)
+	if either := series.InEitherOrder(bound, b.meta); either != nil {
+		return either
+	}
+	return bound
 }
 
 // branch binds a whole filter or one alternative of it. With a missing value it matches nothing.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/catalog"
 )
 
 // The rules of the parts that are not policies. Options are always carried first, because they create the collection.
@@ -156,6 +157,9 @@ func indexChanges(have *api.IndexInfo, want api.IndexInfo) []api.AlterRequest {
 	}
 	if want.Spec.Global != have.Spec.Global {
 		all = append(all, api.AlterRequest{Action: api.AlterGlobalIndex, Index: want})
+	}
+	if want.Definition != nil && catalog.IsPrepared(want.Definition) != catalog.IsPrepared(have.Definition) {
+		all = append(all, api.AlterRequest{Action: api.AlterReplaceIndex, Index: want})
 	}
 	return all
 }

@@ -88,6 +88,9 @@ func (s *Session) Execute(ctx context.Context, o BatchOptions, all []Statement) 
 		if e := s.e.Auth.ScopeOf(s.caller).CheckUpdate(all[i].Collection, all[i].Update); e != nil {
 			all[i].Err = e
 		}
+		if all[i].Update != nil {
+			s.sortOperands(&all[i])
+		}
 	}
 	out := make([]StatementResult, 0, len(all))
 	var unknown error // of a statement that may have committed

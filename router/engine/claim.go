@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/fsm/series"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/exec"
@@ -215,7 +216,7 @@ func (w *claimWrite) removesMatch(ctx context.Context, v *placement.View, collec
 	if w.item.Op == api.OpDelete {
 		return true
 	}
-	if c, _ := v.Collection(collection); router.SeriesFilter(c, w.p.filter.Raw()) != nil { // it matches more
+	if c, _ := v.Collection(collection); series.Filter(c, w.p.filter.Raw()) != nil { // it matches more
 		return false
 	}
 	matches, _, err := w.p.filter.MatchContext(ctx, w.item.Body, scan.MetaOf(w.old))

@@ -6,8 +6,8 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/series"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine/hook"
 )
@@ -26,6 +26,14 @@ func (r *Engine) setOwnPolicy(ctx context.Context, collection string, change api
 	return e
 }
 
+// sortOperands adapts the update of a statement to a time series.
+func (s *Session) sortOperands(st *Statement) {
+	c, _ := s.e.Opts.Placement.View().Collection(st.Collection)
+	if sorted := series.Update(c, st.Update); sorted != nil {
+		st.Update = sorted
+	}
+}
+
 // seriesMetaHook sorts the fields in the metaField of a time series.
 type seriesMetaHook struct{}
 
@@ -38,12 +46,12 @@ func (seriesMetaHook) Sees(o hook.Origin) bool { return o != hook.Restore }
 
 func (seriesMetaHook) Passes(_ context.Context, c *placement.Collection, _ string, body doc.Raw) bool {
 	meta, _ := c.SeriesMeta()
-	return router.WithSortedMeta(body, meta) == nil
+	return series.WithSortedMeta(body, meta) == nil
 }
 
 func (seriesMetaHook) Before(_ context.Context, c *hook.Change) error {
 	meta, _ := c.Collection.SeriesMeta()
-	if sorted := router.WithSortedMeta(c.New, meta); sorted != nil {
+	if sorted := series.WithSortedMeta(c.New, meta); sorted != nil {
 		c.New = sorted
 	}
 	return nil

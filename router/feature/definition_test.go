@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/feature"
 )
@@ -165,6 +167,17 @@ func TestPlanDropsASuccessorFirst(t *testing.T) {
 	plan := feature.CopyRules().Plan(have, want, definition.Link)
 	all := plan.All()
 	if len(all) != 3 || all[0].Action != api.AlterDropIndex || all[0].Index.Spec.Name != "next" {
+		t.Errorf("changes: %+v", all)
+	}
+}
+
+func TestPlanCompletesAPreparedIndex(t *testing.T) {
+	with := func(prepared bool) *api.Descriptor {
+		stored := catalog.WithUniqueness(doc.EmptyMap(), true, prepared)
+		return &api.Descriptor{Indexes: []api.IndexInfo{{Spec: api.IndexSpec{Name: "a", Unique: true}, Definition: stored}}}
+	}
+	plan := feature.CopyRules().Plan(with(true), with(false), definition.Link)
+	if all := plan.All(); all[len(all)-1].Action != api.AlterReplaceIndex {
 		t.Errorf("changes: %+v", all)
 	}
 }

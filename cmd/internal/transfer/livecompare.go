@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/exit"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/fsm/series"
 )
 
 // liveDifference is how a document of the target differs from the source.
@@ -131,7 +131,7 @@ func (c liveCollection) comparable(body doc.Raw) doc.Raw {
 		return body
 	}
 	meta, hasMeta := c.options.Lookup("timeseries", "metaField").StringValueOK()
-	if sorted := router.WithSortedMeta(body, meta); hasMeta && sorted != nil {
+	if sorted := series.WithSortedMeta(body, meta); hasMeta && sorted != nil {
 		return sorted
 	}
 	return body

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/fsm/series"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/auth"
 )
@@ -120,7 +121,7 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 // matchSeries adapts the filter to a time series, once the collection is located. The update keeps the original
 // filter, from which an upsert takes fields.
 func (f *findExecution) matchSeries() *api.Error {
-	either := router.SeriesFilter(f.coll, f.want.Filter)
+	either := series.Filter(f.coll, f.want.Filter)
 	if either == nil {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/access"
+	"github.com/impossibledb/idb/fsm/series"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -167,7 +168,7 @@ func (s *set) bind(ctx context.Context, sub *subscription, now *hlc.Timestamp) *
 	// The reads must agree with the evaluation, also if the catalog changes.
 	source, _ := m.Opts.Placement.View().Collection(narrowed.Collection)
 	narrowed.Collation = router.Collation(source, narrowed.Collation)
-	if either := router.SeriesFilter(source, narrowed.Filter); either != nil {
+	if either := series.Filter(source, narrowed.Filter); either != nil {
 		narrowed.Filter = either
 	}
 	rules, e := s.access.Narrow(&narrowed)

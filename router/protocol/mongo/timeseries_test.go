@@ -81,6 +81,14 @@ func TestSeriesSortsItsMetaField(t *testing.T) {
 		step{`{"update":"s","updates":[{"q":{"_id":2,"m":{"f":1,"e":1}},"u":{"$set":{` + someTime + `}},"upsert":true}]}`, `"upserted"`},
 		step{`{"find":"s","filter":{"_id":2}}`, `"m":{"e":1,"f":1}`},
 	)
+	for _, selection := range []string{`"q":{"_id":2}`, `"q":{"m.e":1},"multi":true`} {
+		update := func(u string) string { return `{"update":"s","updates":[{` + selection + `,"u":` + u + `}]}` }
+		k.steps(
+			step{update(`{"$addToSet":{"m.tags":{"v":1,"k":1}}}`), `"nModified":1`},
+			step{update(`{"$addToSet":{"m.tags":{"v":1,"k":1}}}`), `"nModified":0`},
+			step{update(`{"$pullAll":{"m.tags":[{"v":1,"k":1}]}}`), `"nModified":1`},
+		)
+	}
 
 	c.One("n2", "d.s", api.WriteItem{Op: api.OpPut, ID: "native", Body: routertest.Value(t, `{`+someTime+`,"m":{"h":1,"g":1}}`)})
 	k.steps(step{`{"find":"s","filter":{"_id":"native"}}`, `"m":{"g":1,"h":1}`})

@@ -58,6 +58,9 @@ func (c *call) uniquenessChanges(r *reply, d *api.Descriptor, f *fields, old doc
 	if converted == nil {
 		return c.abandonSuccessor(d, f, catalog.IndexName(indexName(old))), nil
 	}
+	if why := c.s.o.Engine.Opts.Placement.View().Links.ReadOnly(d.Collection.Name); why != "" {
+		return nil, api.Refuse(api.CodeWriteRejected, "%s: %s", d.Collection.Name, why)
+	}
 	have := definition.IndexNamed(d, catalog.IndexName(indexName(old)))
 	x := api.IndexInfo{Spec: have.Spec, Definition: converted}
 	x.Spec.Unique = truth(fieldOf(converted, "unique"))

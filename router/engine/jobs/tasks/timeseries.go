@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/series"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/catalog"
@@ -72,7 +73,7 @@ func (j seriesJob) Step(ctx context.Context, run *jobs.Run, checkpoint []byte) (
 	page, e := j.r.commits.FindEach(ctx, req, func(d *api.Document) {
 		last = d.ID
 		examined++
-		if sorted := router.WithSortedMeta(d.Body, meta); sorted != nil {
+		if sorted := series.WithSortedMeta(d.Body, meta); sorted != nil {
 			items = append(items, api.WriteItem{Op: api.OpPut, ID: d.ID, Body: sorted, IfVersion: d.Version, RequestID: j.r.NewRequestID()})
 		}
 	})

@@ -1,4 +1,8 @@
-package router
+// Package series has the order of fields in a time series.
+//
+// As in MongoDB, a time series stores the objects in its metaField with their fields sorted by name. So a source is
+// one series, whatever order its writer uses. Filters, access policies and updates must allow for that order.
+package series
 
 import (
 	"bytes"
@@ -9,9 +13,6 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 )
-
-// As in MongoDB, a time series stores the objects in its metaField with their fields sorted by name. So a source is
-// one series, whatever order its writer uses.
 
 // WithSortedMeta returns a body whose field meta is sorted at all depths, or nil if it is sorted already.
 func WithSortedMeta(body doc.Raw, meta string) doc.Raw {
@@ -66,18 +67,52 @@ func appendSorted(dst []byte, v doc.Raw) []byte {
 	return append(dst, v...)
 }
 
-// SeriesFilter returns a filter that compares a time series' metaField with each object both as it is written and
+// Filter returns a filter that compares a time series' metaField with each object both as it is written and
 // sorted. Earlier versions and a transaction's own writes are not sorted. The result is nil if the filter needs no
 // change. The filter must be valid; c may be nil.
-func SeriesFilter(c *placement.Collection, filter doc.Raw) doc.Raw {
-	meta, order := c.SeriesMeta()
-	if order == placement.MetaUnsorted {
-		return nil
-	}
-	return inEitherOrder(filter, meta)
+func Filter(c *placement.Collection, filter doc.Raw) doc.Raw {
+	return InEitherOrder(filter, SortedField(c))
 }
 
-func inEitherOrder(filter doc.Raw, meta string) doc.Raw {
+// SortedField returns the metaField of a collection whose writes sort it, or "". c may be nil.
+func SortedField(c *placement.Collection) string {
+	meta, order := c.SeriesMeta()
+	if order == placement.MetaUnsorted {
+		return ""
+	}
+	return meta
+}
+
+// Update returns an update whose operands for the metaField are sorted, like the values that they are compared with.
+// The result is nil if the update needs no change. c may be nil.
+func Update(c *placement.Collection, update doc.Raw) (sorted doc.Raw) {
+	meta := SortedField(c)
+	if meta == "" || update.Kind() != doc.KindMap {
+		return nil
+	}
+	for operators := update.Iter(); operators.Next(); {
+		if !slices.Contains([]string{"$set", "$addToSet", "$pullAll"}, string(operators.Key())) {
+			continue
+		}
+		start := operators.End() - len(operators.Value())
+		for it := operators.Value().Iter(); it.Next(); {
+			if !strings.HasPrefix(string(it.Key())+".", meta+".") || isSorted(it.Value()) {
+				continue
+			}
+			if sorted == nil {
+				sorted = bytes.Clone(update)
+			}
+			copy(sorted[start+it.End()-len(it.Value()):], appendSorted(nil, it.Value()))
+		}
+	}
+	return sorted
+}
+
+// InEitherOrder is Filter for a SortedField.
+func InEitherOrder(filter doc.Raw, meta string) doc.Raw {
+	if meta == "" {
+		return nil
+	}
 	var all []doc.Raw // the conditions
 	changed := false
 	add := func(old, next doc.Raw) {
@@ -92,7 +127,7 @@ func inEitherOrder(filter doc.Raw, meta string) doc.Raw {
 		case name == "$and" || name == "$or" || name == "$nor":
 			first := len(all)
 			for kids := v.Iter(); kids.Next(); {
-				add(kids.Value(), inEitherOrder(kids.Value(), meta))
+				add(kids.Value(), InEitherOrder(kids.Value(), meta))
 			}
 			all = append(all[:first], combined(name, all[first:]...))
 		case name != meta && !strings.HasPrefix(name, meta+"."):
@@ -120,7 +155,7 @@ func inEitherOrder(filter doc.Raw, meta string) doc.Raw {
 	return combined("$and", all...)
 }
 
-// eitherOperand is inEitherOrder for one operator on a path.
+// eitherOperand is InEitherOrder for one operator on a path.
 func eitherOperand(path, operator string, operand doc.Raw, meta string) doc.Raw {
 	var join string
 	switch operator {
@@ -129,7 +164,7 @@ func eitherOperand(path, operator string, operand doc.Raw, meta string) doc.Raw 
 	case "$ne", "$nin":
 		join = "$and"
 	case "$not":
-		if inner := inEitherOrder(condition(path, operand), meta); inner != nil {
+		if inner := InEitherOrder(condition(path, operand), meta); inner != nil {
 			return combined("$nor", inner)
 		}
 	}
