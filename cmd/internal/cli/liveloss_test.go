@@ -123,7 +123,7 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		m.must(c.UpdateMany(ctx, bsonOf("m.b", 1), bsonOf("$set", bsonOf("m.a", bsonOf("k", 1, "c", 1)))))
 		m.once(exit.OK)
 		m.idb(exit.OK, append(m.args[:3:3], "--once", "--replace")) // the target is a time series by now
-		if program != "" { // only MongoDB can store this
+		if program != "" {                                          // only MongoDB can store this
 			m.must(c.InsertOne(ctx, bsonOf("_id", 1, "at", time.Now(), "m", 2)))
 			m.idb(exit.Incomplete, append(m.args[:3:3], "--check"))
 			m.once(exit.Incomplete, "_id 1: several documents of the time series")
