@@ -47,8 +47,6 @@ func TestStageErrorCodes(t *testing.T) {
 		{`{"$facet":{"f":[{"$listClusterCatalog":{}}]}}`, 9621301},
 		{`{"$facet":{"f":[{"$querySettings":{}}]}}`, 40600},
 		{`{"$unionWith":{"coll":"c","pipeline":[{"$querySettings":{}}]}}`, 73},
-		{`{"$changeStream":{"resumeAfter":{"_data":"xyz"}}}`, 9},
-		{`{"$changeStream":{"resumeAfter":{"_data":"00","_typeBits":"x"}}}`, 40648},
 		{`{"$changeStream":{}},{"$fill":{"output":{"a":{"method":"locf"}}}}`, 20},
 	} {
 		k.steps(step{aggregateOf(c.stages), failsWith(c.code)})

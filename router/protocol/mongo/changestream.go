@@ -558,9 +558,7 @@ func parseToken(token doc.Raw, afterEnd bool) (resumePoint, error) {
 		return resumePoint{}, refuse(40647, "Bad resume token: _data of missing or of wrong type")
 	case text == "":
 		return resumePoint{}, refuse(40649, "Invalid empty resume token")
-	case err != nil:
-		return resumePoint{}, refuse(codeFailedToParse, "Bad resume token: _data is not hexadecimal")
-	case len(b) < 2:
+	case err != nil || len(b) < 2:
 	case b[0] == tokenEnd && !afterEnd:
 		return resumePoint{}, refuse(codeInvalidToken, "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification.")
 	case b[0] == tokenPlace, b[0] == tokenEnd:
@@ -572,9 +570,6 @@ func parseToken(token doc.Raw, afterEnd bool) (resumePoint, error) {
 		split := parseFragmentToken(b[1:])
 		split.token = slices.Clone(token)
 		return resumePoint{position: split.from, split: split}, nil
-	}
-	if _, _, isBinary := fieldOf(token, "_typeBits").Binary(); named(token, "_typeBits") && !isBinary {
-		return resumePoint{}, refuse(40648, "Bad resume token: _typeBits of wrong type")
 	}
 	return resumePoint{}, refuse(codeInvalidToken, "the resume token was not made by this cluster")
 }
