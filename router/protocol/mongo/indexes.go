@@ -19,7 +19,11 @@ func init() {
 		run: runCreateIndexes,
 	})
 	register("listIndexes", command{fields: shapes{"listIndexes": anything, "cursor": object, "includeBuildUUIDs": flag, "includeIndexBuildInfo": flag}, run: runListIndexes})
-	register("dropIndexes", command{writes: true, fields: shapes{"dropIndexes": anything, "index": text | object | array | required | own}, run: runDropIndexes}, "deleteIndexes")
+	register("dropIndexes", command{
+		writes: true,
+		fields: shapes{"dropIndexes": anything, "index": text | object | array | required | own},
+		run:    runDropIndexes,
+	}, "deleteIndexes")
 }
 
 // maxIndexes is how many indexes a collection has, that of _id included.
