@@ -165,6 +165,7 @@ const (
 	ErasureUnlisted      Name = "erasure-unlisted"       // the list of written rows validates a range although an erasure has moved a tombstone
 	MergeSplitsKey       Name = "merge-splits-key"       // a merge of index ranges interrupts a read among the entries of one key
 	LateLimitApart       Name = "late-limit-apart"       // the two requests before a late limit read at different instants
+	SampleApart          Name = "sample-apart"           // a $sample reads its partitions at different instants
 	SinkRepeats          Name = "sink-repeats"           // a $group keeps the documents of a request that was repeated
 	FirstUnmatched       Name = "first-unmatched"        // a scan for the first match of each value skips a value after any entry
 	PlanOtherOrder       Name = "plan-other-order"       // an index with another collation serves comparisons of strings

@@ -184,6 +184,10 @@ func (c *Cursor) openPipeline(ctx context.Context) error {
 		env.Order = q.Order
 	}
 	env.InsertionOrder = c.session.e.optionsOf(q.Collection).InsertionOrder()
+	v := c.session.e.Opts.Placement.View()
+	if coll, ok := v.Collection(q.Collection); ok && coll.Options.Separator == "" && env.IsRepeatable(q.Collection) {
+		env.HashPartitions = int(v.Partitions())
+	}
 	p, err := pipeline.Parse(q.Pipeline, env, q.Collection)
 	switch {
 	case err != nil:

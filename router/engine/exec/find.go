@@ -149,7 +149,7 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 	if e := cmp.Or(f.checkParts(), f.sortOwn()); e != nil {
 		return e
 	}
-	f.hash = hashOf(q)
+	f.hash, f.partitions = hashOf(q), partitionsOf(ctx, q)
 	var c findCursor
 	if len(q.Cursor) > 0 && !q.Tail {
 		var e *api.Error

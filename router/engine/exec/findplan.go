@@ -291,7 +291,7 @@ func (o *partialGroups) Next(ctx context.Context, out *Batch) error {
 		to := end // a lookup by IDs is small
 		if f.ids == nil {
 			to = min(next+step, end)
-			f.groups = between(groups, placement.PartitionID(next), placement.PartitionID(to))
+			f.groups = onlyPartitions(groups, func(p placement.PartitionID) bool { return uint64(p) >= next && uint64(p) < to })
 		}
 		before := all
 		err := f.gather(ctx, scan.Request{Query: f.query, Sink: sink}, &all)
@@ -318,14 +318,3 @@ func (o *partialGroups) Next(ctx context.Context, out *Batch) error {
 }
 
 func (o *partialGroups) Close() {}
-
-// between restricts parts to the partitions in [from, to).
-func between(parts []part, from, to placement.PartitionID) (out []part) {
-	for _, p := range parts {
-		p.partitions = slices.DeleteFunc(slices.Clone(p.partitions), func(p placement.PartitionID) bool { return p < from || p >= to })
-		if len(p.partitions) > 0 {
-			out = append(out, p)
-		}
-	}
-	return out
-}

@@ -122,6 +122,8 @@ type scanExecution struct {
 	ids    []string      // the only documents that can match, in order; nil: any
 	groups []part        // that can hold matching documents
 
+	partitions []placement.PartitionID // the only ones that it reads, in order; nil: all
+
 	level api.Level
 	bound time.Duration // of LevelStale
 	seen  hlc.Timestamp // the client's clock; a weaker level than strict does not go behind it
@@ -248,6 +250,9 @@ func (s *scanExecution) holders() []part {
 	if s.ids != nil {
 		return s.holdersOf(s.ids)
 	}
+	if s.partitions != nil {
+		return onlyPartitions(s.r.allParts(s.view), s.includes)
+	}
 	if sep := s.coll.Options.Separator; sep != "" && strings.Contains(s.req.Prefix, sep) {
 		p := router.PartitionOf(s.view, s.coll, s.req.Prefix)
 		return []part{{group: s.view.Owner(p), partitions: []placement.PartitionID{p}}}
@@ -282,10 +287,10 @@ func (r *Executor) allParts(v *placement.View) []part {
 func (s *scanExecution) holdersOf(ids []string) []part {
 	of := make(map[placement.GroupID]*part)
 	for _, id := range ids {
-		if !strings.HasPrefix(id, s.req.Prefix) {
+		p := router.PartitionOf(s.view, s.coll, id)
+		if !strings.HasPrefix(id, s.req.Prefix) || !s.includes(p) {
 			continue
 		}
-		p := router.PartitionOf(s.view, s.coll, id)
 		g := s.view.Owner(p)
 		if of[g] == nil {
 			of[g] = &part{group: g}

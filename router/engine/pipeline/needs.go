@@ -23,7 +23,7 @@ func needsOf(steps []doc.Raw, opts query.Options) (n needs) {
 	for _, step := range steps {
 		spec := stageSpec(step)
 		switch stageName(step) {
-		case "$limit", "$skip", "$unset":
+		case "$limit", "$skip", "$sample", "$unset":
 		case "$match":
 			n.filter(spec)
 		case "$sort":

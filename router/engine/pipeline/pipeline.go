@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/memory"
 )
 
@@ -60,6 +61,8 @@ type Ask struct {
 	Meta         bool     // the documents carry their $meta values
 	FirstOfEach  bool     // api.FindRequest.FirstOfEach
 
+	Partitions []placement.PartitionID // only the documents of these, in any order; nil: all
+
 	Uses *[]api.IndexUse // if not nil, the store tells how the documents were found
 }
 
@@ -90,6 +93,9 @@ type Env struct {
 	Rereads func()
 	// IsRepeatable reports whether equal reads of a collection have equal results. It may be nil, and requires Rereads.
 	IsRepeatable func(collection string) bool
+	// HashPartitions is the number of partitions, if the Store can read some of those of the pipeline's own
+	// collection, and a hash of the whole ID assigns them. Otherwise it is 0. It requires Rereads.
+	HashPartitions int
 
 	account *memory.Account // set by Parse
 }
@@ -108,6 +114,7 @@ type Pipeline struct {
 	count       func(n uint64) doc.Raw // makes a document of the number of documents
 	group       *query.Grouping
 	lateLimit   int64 // see latelimit.go; 0: there is none
+	sampleInput int64 // how many documents a first $sample needs; 0: all
 
 	metaNames   []string // the $meta values that the documents have after the stages so far
 	hasMeta     bool     // documents may carry some from elsewhere than the store
@@ -414,6 +421,8 @@ func (p *Pipeline) open(t *Trace) Source {
 		from = &storeGroups{p: p, ask: ask, trace: first}
 	case p.collection == "":
 		from = listOf(nil)
+	case p.sampleInput > 0:
+		from = p.inSomePartitions(ask)
 	case p.lateLimit > 0:
 		from = p.headFirst(ask, first)
 	case ask.Sort != nil && (ask.Limit == 0 || ask.Limit > pageSize || p.env.SortsHere):

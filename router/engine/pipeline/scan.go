@@ -6,6 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -68,12 +69,20 @@ type Scan struct {
 	returned uint64     // documents
 	buffer   doc.Raw    // of the last document
 	meta     bool       // documents carry their $meta values
+
+	partitions []placement.PartitionID // nil: all
 }
 
 // Scan returns the documents of a request, which the first Next sends.
 func (s *Snapshot) Scan(req api.FindRequest, uses *[]api.IndexUse) *Scan {
-	read := func(ctx context.Context, req api.FindRequest) (*api.FindPage, error) { return s.Read(ctx, req, uses) }
-	return &Scan{snapshot: s, pages: Pages{Read: read, Request: req}}
+	found := &Scan{snapshot: s, pages: Pages{Request: req}}
+	found.pages.Read = func(ctx context.Context, req api.FindRequest) (*api.FindPage, error) {
+		if found.partitions != nil {
+			ctx = exec.InPartitions(ctx, &req, found.partitions)
+		}
+		return s.Read(ctx, req, uses)
+	}
+	return found
 }
 
 // Next implements Source.

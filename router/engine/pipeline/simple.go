@@ -3,9 +3,6 @@ package pipeline
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
-	"math"
-	"math/rand/v2"
 	"slices"
 	"strings"
 
@@ -415,40 +412,4 @@ func (r *redaction) value(ctx context.Context, root, v doc.Raw) (doc.Raw, error)
 		return array(kept), nil
 	}
 	return v, nil
-}
-
-// maxSample is a size above that of any collection.
-const maxSample = 1 << 53
-
-func readSample(_ *parser, spec doc.Raw) (stage, error) {
-	if spec.Kind() != doc.KindMap {
-		return nil, bad(28745, `expected a document such as {"size": 5}, not %s`, show(spec))
-	}
-	var size doc.Raw
-	err := readOptions(spec, 28748, map[string]func(doc.Raw) error{"size": keep(&size)})
-	if size != nil && !isNumber(size) {
-		return nil, cmp.Or(query.WithMongoCode(err, 28746), bad(28746, "size is a number, not %s", show(size)))
-	}
-	if err != nil {
-		return nil, err
-	}
-	if size == nil {
-		return nil, bad(28749, "it needs the field size")
-	}
-	f := floatOf(size)
-	if size.Kind() == doc.KindDecimal {
-		f = math.RoundToEven(f)
-	}
-	if doc.Compare(size, doc.AppendInt(nil, maxSample)) > 0 {
-		f = maxSample
-	}
-	if !(f >= 1) {
-		return nil, bad(28747, "size must be above 0, not %s", show(size))
-	}
-	n := int64(f)
-	return func(env *Env, from Source) Source {
-		return &sorted{from: from, sorter: sorter{memory: stageMemory{env: env}, most: n}, key: func(context.Context, doc.Raw) ([]byte, error) {
-			return binary.BigEndian.AppendUint64(nil, rand.Uint64()), nil
-		}}
-	}, nil
 }

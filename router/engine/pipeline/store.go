@@ -160,8 +160,11 @@ func (s Collections) Find(collection string, ask Ask) Source {
 	if ask.Limit == 0 {
 		req.MaxDocs, req.MaxBytes = pageSize, 8<<20
 	}
+	if ask.Partitions != nil {
+		req.Sort, req.ByID = nil, true // the index of an insertion order has the entries of all partitions
+	}
 	found := s.Scan(req, ask.Uses)
-	found.meta = ask.Meta
+	found.meta, found.partitions = ask.Meta, ask.Partitions
 	return found
 }
 

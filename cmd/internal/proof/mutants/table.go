@@ -216,6 +216,7 @@ var (
 	orderedOr       = catcher{ring: "unit", pkg: "router/engine", run: "^TestOrderedOr$", seconds: 60}
 	manyGroups      = catcher{ring: "unit", pkg: "router/engine", run: "^TestManyGroups$", seconds: 60}
 	lateLimit       = catcher{ring: "unit", pkg: "router/engine", run: "^TestLateLimit$", seconds: 60}
+	sampleWrites    = catcher{ring: "unit", pkg: "router/engine", run: "^TestSampleBesideWrites$", seconds: 60}
 	firstOfEach     = catcher{ring: "unit", pkg: "router/engine", run: "^TestFirstOfEach$", seconds: 30}
 	highestIDs      = catcher{ring: "unit", pkg: "fsm", run: "^TestInsertAboveHighestID$", seconds: 10}
 	smallFinds      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestSmallFind", seconds: 10}
@@ -334,6 +335,7 @@ var table = []row{
 	{mutant.ErasureUnlisted, "the list of written rows validates a range although an erasure has moved a tombstone", erasedRange, `the rows say`, 1},
 	{mutant.MergeSplitsKey, "a merge of index ranges interrupts a read among the entries of one key", orderedOr, `got .*, want`, 1},
 	{mutant.LateLimitApart, "the two requests before a late limit read at different instants", lateLimit, `beside inserts`, 1},
+	{mutant.SampleApart, "a $sample reads its partitions at different instants", sampleWrites, `at different instants`, 1},
 	{mutant.SinkRepeats, "a $group keeps the documents of a request that was repeated", manyGroups, `with a repeated request`, 1},
 	{mutant.FirstUnmatched, "a scan for the first match of each value skips a value after any entry", firstOfEach, `differs without`, 1},
 	{mutant.PlanOtherOrder, "an index with another collation serves comparisons of strings", otherCollation, `matches and is not found`, 1},
