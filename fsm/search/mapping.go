@@ -214,6 +214,14 @@ func (s *searchIndex) at(path string) *mapping {
 	return m
 }
 
+// Normalizer returns the function that a search index applies to the tokens at a path, or nil.
+func Normalizer(x *index.Index, path string) func(string) string {
+	if s, ok := x.Derived().(*searchIndex); ok && s.at(path).lowercase {
+		return analysis.Lower
+	}
+	return nil
+}
+
 // walk calls fn with each value that has a mapping. An array stands for its elements.
 func (s *searchIndex) walk(v doc.Raw, path string, m *mapping, fn func(v doc.Raw, path string, m *mapping)) {
 	switch v.Kind() {

@@ -76,6 +76,9 @@ func Validate(spec doc.Raw) error {
 	return err
 }
 
+// IndexName returns the name of the index that a valid $search stage reads.
+func IndexName(spec doc.Raw) string { return newValue(spec, "").field("index").text("default") }
+
 func chooseSearch(spec doc.Raw, indexes []placement.Index, o query.Options) (*placement.Index, error) {
 	if err := Validate(spec); err != nil {
 		return nil, err
@@ -83,7 +86,7 @@ func chooseSearch(spec doc.Raw, indexes []placement.Index, o query.Options) (*pl
 	if newValue(spec, "").field("sort").present() {
 		return nil, badQuery(mongoUnknown, "$search.sort is for pipelines (sort the query instead)")
 	}
-	name := newValue(spec, "").field("index").text("default")
+	name := IndexName(spec)
 	i := slices.IndexFunc(indexes, func(x placement.Index) bool { return x.Spec.Kind == api.SearchIndex && x.Spec.Name == name })
 	switch {
 	case i < 0 && o.Foreign: // as in MongoDB

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -239,7 +240,7 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 	if q.Reverse {
 		store.Reversed = q.Collection
 	}
-	env.Store = viewStore{store, c}
+	env.Store, env.Index = viewStore{store, c}, e.indexNamed
 	env.Rereads = func() { c.snapshot.Once, c.named = false, c.named+1 }
 	env.Collection = func(db, collection string) (_ string, err error) {
 		if name != nil {
@@ -255,6 +256,20 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 		return collection, c.note(ctx, collection)
 	}
 	return env
+}
+
+// indexNamed implements pipeline.Env.Index.
+func (r *Engine) indexNamed(collection, name string) *index.Index {
+	coll, ok := r.Opts.Placement.View().Collection(collection)
+	if !ok {
+		return nil
+	}
+	x, ok := coll.Index(name)
+	if !ok {
+		return nil
+	}
+	parsed, _ := index.New(&x.Spec) // the catalog has checked it
+	return parsed
 }
 
 // count counts the documents of a collection.

@@ -73,10 +73,11 @@ func TestMongoSearchMeta(t *testing.T) {
 	ask := mongoClient(t, d.MongoAddrs()[0])
 	mongoAnswers(t, ask, []answer{
 		{`{"create":"c"}`, `"ok":1.0`},
-		{`{"createSearchIndexes":"c","indexes":[{"definition":{"mappings":{"dynamic":true,"fields":{"o":{"type":"stringFacet"}}}}}]}`, `"ok":1.0`},
+		{`{"createSearchIndexes":"c","indexes":[{"definition":{"mappings":{"dynamic":true,"fields":{
+			"o":{"type":"stringFacet"},"k":{"type":"token","normalizer":"lowercase"}}}}}]}`, `"ok":1.0`},
 		{`{"insert":"c","documents":[
-			{"t":"green tea","o":{"tags":["a","b","b"]},"n":[1,2]},{"t":"tea","o":[{"tags":"b"},{"tags":7}],"n":{"$numberDecimal":"10"}},
-			{"t":"black tea","n":50,"at":{"$date":"2026-01-02T00:00:00Z"}},{"t":"coffee","o":{"tags":"c"}}]}`, `{"n":4,`},
+			{"t":"green tea","k":"loose","o":{"tags":["a","b","b"]},"n":[1,2]},{"t":"tea","o":[{"tags":"b"},{"tags":7}],"n":{"$numberDecimal":"10"}},
+			{"t":"black tea","k":["Loose","LOOSE","Bag"],"n":50,"at":{"$date":"2026-01-02T00:00:00Z"}},{"t":"coffee","o":{"tags":"c"}}]}`, `{"n":4,`},
 	})
 	routertest.Until(t, "the index is ready", func() bool {
 		return strings.Contains(ask(`{"aggregate":"c","cursor":{},"pipeline":[{"$listSearchIndexes":{}}],"$db":"shop"}`), "READY")
@@ -87,6 +88,7 @@ func TestMongoSearchMeta(t *testing.T) {
 		{meta(`"text":{"path":"t","query":"milk"}`), `[{"count":{"lowerBound":0}}]`},
 		{facet(`"type":"string","path":"o.tags"`), `"buckets":[` + bucket(`"b"`, 2) + "," + bucket(`"a"`, 1) + `]`},
 		{facet(`"type":"string","path":"o.tags","numBuckets":1`), `"buckets":[` + bucket(`"b"`, 2) + `]`},
+		{facet(`"type":"string","path":"k"`), `"buckets":[` + bucket(`"loose"`, 2) + "," + bucket(`"bag"`, 1) + `]`},
 		{facet(`"type":"number","path":"n","boundaries":[0,5,10,50],"default":"more"`),
 			`"buckets":[` + bucket("0", 1) + "," + bucket("5", 0) + "," + bucket("10", 1) + "," + bucket(`"more"`, 1) + `]`},
 		{facet(`"type":"date","path":"at","boundaries":[{"$date":"2026-01-01T00:00:00Z"},{"$date":"2027-01-01T00:00:00Z"}]`), `"count":1}]`},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/memory"
@@ -87,6 +88,8 @@ type Env struct {
 	// order. It may be nil. With SortsHere, the store sorts none of the documents.
 	Order     doc.Raw
 	SortsHere bool
+	// Index returns an index of a collection by its name, or nil. The field may be nil too.
+	Index func(collection, name string) *index.Index
 	// InsertionOrder says that the pipeline's own collection has it.
 	InsertionOrder bool
 	// Rereads is called for a stage that reads the pipeline's own collection several times; may be nil.

@@ -24,12 +24,13 @@ const (
 )
 
 type searchMeta struct {
-	countName string // total or lowerBound
-	facets    []*searchFacet
+	collection, index string
+	countName         string // total or lowerBound
+	facets            []*searchFacet
 }
 
 type searchFacet struct {
-	name       string
+	name, path string
 	values     *query.Values
 	accepts    func(doc.Raw) bool // the type of its values
 	buckets    int                // of a string facet
@@ -66,6 +67,7 @@ func readSearchMeta(p *parser, spec doc.Raw) (stage, error) {
 	if err := search.Validate(spec); err != nil {
 		return nil, err
 	}
+	m.collection, m.index = p.collection, search.IndexName(spec)
 	p.rankBy("$search", spec)
 	p.metaNames = nil
 	return func(env *Env, from Source) Source {
@@ -144,6 +146,7 @@ func readSearchFacet(name string, spec doc.Raw, o query.Options) (*searchFacet, 
 		err = bad(mongoSearchError, "the facet %.40q needs a path", name)
 	}
 	if err == nil {
+		f.path, _ = path.Str()
 		f.values, err = query.ParseValues(path, o)
 	}
 	switch {
@@ -181,11 +184,28 @@ func (f *searchFacet) readBoundaries(option doc.Raw) error {
 	return nil
 }
 
-// bucketOf returns the ID of a value's bucket, or nil.
-func (f *searchFacet) bucketOf(v doc.Raw) doc.Raw {
+// normalizers returns the index's normalizer for each facet, or nil where it has none.
+func (m *searchMeta) normalizers(env *Env) []func(string) string {
+	all := make([]func(string) string, len(m.facets))
+	if env.Index == nil {
+		return all
+	}
+	if x := env.Index(m.collection, m.index); x != nil {
+		for i, f := range m.facets {
+			all[i] = search.Normalizer(x, f.path)
+		}
+	}
+	return all
+}
+
+// bucketOf returns the ID of a value's bucket, or nil. normalize may be nil.
+func (f *searchFacet) bucketOf(v doc.Raw, normalize func(string) string) doc.Raw {
 	switch {
 	case !f.accepts(v):
 		return nil
+	case f.boundaries == nil && normalize != nil:
+		text, _ := v.Str()
+		return doc.AppendString(nil, normalize(text))
 	case f.boundaries == nil:
 		return v
 	}
@@ -210,6 +230,7 @@ func (m *searchMeta) count(ctx context.Context, env *Env, from Source) (doc.Raw,
 	for i := range counts {
 		counts[i] = map[string]bucket{}
 	}
+	var normalizers []func(string) string
 	for n := int64(1); ; n++ {
 		d, err := from.Next(ctx)
 		if err != nil {
@@ -218,9 +239,12 @@ func (m *searchMeta) count(ctx context.Context, env *Env, from Source) (doc.Raw,
 		if d == nil {
 			return m.result(n-1, counts), nil
 		}
+		if n == 1 { // the search has brought this node's catalog up to date
+			normalizers = m.normalizers(env)
+		}
 		for i, f := range m.facets {
 			f.values.Each(d, doc.Meta{}, func(_ []byte, v doc.Raw) {
-				id := f.bucketOf(v)
+				id := f.bucketOf(v, normalizers[i])
 				b, known := counts[i][string(id)]
 				if id != nil && b.last != n {
 					counts[i][string(id)] = bucket{b.documents + 1, n}
