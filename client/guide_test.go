@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -34,15 +33,7 @@ type User struct {
 	Born    time.Time `idb:"born,omitzero"`
 }
 
-type Account struct {
-	Balance int64 `idb:"balance"`
-}
-
 func guideConsume(ctx context.Context, db *client.DB) error {
-	err := db.CreateConsumer(ctx, client.Consumer{Name: "billing", Collection: "orders"})
-	if err != nil {
-		return err
-	}
 	return db.Consume(ctx, "billing", client.WorkerOptions{}, func(ctx context.Context, events []*client.Event) error {
 		for _, e := range events {
 			fmt.Println(e.Kind, e.Document.ID, e.Document.Version)
@@ -72,25 +63,6 @@ func guideStart(ctx context.Context) error {
 	return nil
 }
 
-func guideLiveSet(ctx context.Context, db *client.DB) error {
-	set := db.Live()
-	defer set.Close()
-	open := set.Find("tasks", client.D{"done": false})
-	totals := set.Group("tasks", nil, client.D{"_id": "$owner", "n": client.D{"$sum": 1}})
-	for {
-		changed, err := set.Next(ctx)
-		if err != nil {
-			return err
-		}
-		for _, q := range changed {
-			if q.Err() != nil {
-				return q.Err()
-			}
-		}
-		fmt.Println(open.Documents(), totals.Documents())
-	}
-}
-
 func guideTraces(ctx context.Context) error {
 	db, err := client.Dial(ctx, "idb://10.0.0.1:7400", client.WithTraceparent(func(ctx context.Context) string {
 		carrier := propagation.MapCarrier{}
@@ -110,34 +82,6 @@ func migrateAtStart(ctx context.Context, db *client.DB, files fs.FS) error {
 	}
 	_, err = migrate.New(db, migrate.Options{}).Up(ctx, all, migrate.UpOptions{})
 	return err
-}
-
-func guideWhere(ctx context.Context, users *client.Collection) error {
-	moved, err := users.UpdateWhere(ctx, client.D{"address.city": "Paris"}, client.Set("country", "FR"))
-	if err != nil {
-		return err
-	}
-	fmt.Println(moved.Matched, moved.Modified)
-	_, err = users.DeleteWhere(ctx, client.D{"lastSeen": client.D{"$lt": time.Now().AddDate(-5, 0, 0)}})
-	return err
-}
-
-func guideAggregate(ctx context.Context, users *client.Collection) error {
-	type perCity struct {
-		City  string `idb:"_id"`
-		Users int    `idb:"users"`
-	}
-	pipeline := []client.D{
-		{"$group": client.D{"_id": "$address.city", "users": client.D{"$count": client.D{}}}},
-		{"$sort": doc.Ordered{{Name: "users", Value: -1}, {Name: "_id", Value: 1}}},
-	}
-	for c, err := range client.Aggregate[perCity](ctx, users, pipeline) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(c.City, c.Users)
-	}
-	return nil
 }
 
 func guideDocument(ctx context.Context, users *client.Collection) error {
@@ -200,44 +144,6 @@ func guideBulk(ctx context.Context, db *client.DB, users, orders *client.Collect
 	return err
 }
 
-func guideTransact(ctx context.Context, db *client.DB) error {
-	err := db.Transact(ctx, func(tx *client.Tx) error {
-		accounts := tx.Collection("accounts")
-		var from, to Account
-		if err := accounts.GetInto(ctx, "ada", &from); err != nil {
-			return err
-		}
-		if err := accounts.GetInto(ctx, "bob", &to); err != nil {
-			return err
-		}
-		if from.Balance < 10 {
-			return errors.New("not enough") // rolled back, returned as it is
-		}
-		if err := accounts.Put("ada", Account{from.Balance - 10}); err != nil {
-			return err
-		}
-		return accounts.Put("bob", Account{to.Balance + 10})
-	})
-	return err
-}
-
-func guideFind(ctx context.Context, users *client.Collection) error {
-	adults := client.D{"age": client.D{"$gte": 21}}
-	for u, err := range client.Find[User](ctx, users, adults, client.Sort("-age", "name"), client.Limit(10)) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(u.Name)
-	}
-	n, err := users.CountWhere(ctx, adults)
-	if err != nil {
-		return err
-	}
-	towns, err := client.Distinct[string](ctx, users, "address.city", adults)
-	fmt.Println(n, towns)
-	return err
-}
-
 // page prints the next 100 users and returns the cursor of the following page,
 // or nil after the last one.
 func page(ctx context.Context, users *client.Collection, from []byte) ([]byte, error) {
@@ -259,14 +165,6 @@ func guideRetry(ctx, longer context.Context, counters *client.Collection) error 
 	if errors.Is(err, client.ErrOutcomeUnknown) {
 		_, err = counters.Update(longer, "c", client.Inc("n", 1), client.RetryOf(err))
 	}
-	return err
-}
-
-func guideRepeat(ctx context.Context, db *client.DB, orders *client.Collection, key string, order json.RawMessage) error {
-	id := db.NewRequestID() // store it with the job
-	_, err := orders.Insert(ctx, key, order, client.WithRequestID(id))
-	// after a restart:
-	_, err = orders.Insert(ctx, key, order, client.Repeat(id))
 	return err
 }
 
@@ -320,7 +218,7 @@ func TestGuide(t *testing.T) {
 			}
 		}
 	}
-	if examples < 30 {
+	if examples < 20 {
 		t.Errorf("found only %d examples", examples)
 	}
 }

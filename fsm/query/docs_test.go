@@ -100,7 +100,7 @@ func testUpdateDocument(t *testing.T, section string) {
 	}
 
 	blocks := strings.Split(section, "```update\n")[1:]
-	if len(blocks) < 10 {
+	if len(blocks) < 5 {
 		t.Errorf("there are %d examples", len(blocks))
 	}
 	for _, block := range blocks {

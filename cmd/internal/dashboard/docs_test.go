@@ -32,7 +32,7 @@ var searches = map[string]string{
 	"TLS":                   "security",
 	"quorum":                "architecture",
 	"failover":              "architecture",
-	"change stream":         "feeds",
+	"change stream":         "cdc",
 	"upgrade":               "upgrades",
 	"mongosh":               "drivers",
 
@@ -58,6 +58,11 @@ var searches = map[string]string{
 	"SSO":               "oidc",
 	"high availability": "architecture",
 	"cluster level":     "upgrades",
+	"isolation":         "transactions",
+	"data modeling":     "documents",
+	"materialized view": "aggregation",
+	"login":             "tutorial",
+	"webhook":           "cdc",
 }
 
 func getDocs(path string) *httptest.ResponseRecorder {

@@ -75,7 +75,7 @@ test("the tutorial with Next.js", async (t) => {
 });
 
 test("the tutorial with FastAPI", async (t) => {
-  const reader = await shareAList(t, "fastapi", section(tutorial, "FastAPI"));
+  const reader = await shareAList(t, "fastapi", section(tutorial, "FastAPI", "Logins"));
   const member = reader.people.Ada.page.request;
   const other = reader.people.Bob.page.request;
   const list = await (await member.post(`${APP}/api/lists`, { data: { name: "Gifts", owner: "ada" } })).json();
@@ -100,7 +100,7 @@ test("sign-up with Better Auth", async (t) => {
   await reader.follow(section(tutorial, "Start the application", "Share a list"));
   await until("the application starts", async () => (await fetch(APP)).ok, 60);
   await reader.type("kill %npm");
-  await reader.follow(section(manual("logins.md"), "Sign-up with Better Auth", "Before you deploy a starter"));
+  await reader.follow(section(tutorial, "Sign-up with Better Auth", "Before you deploy a starter"));
   await until("the sign-up server starts", async () => (await fetch(`${LOGIN}/login`)).ok, 60);
 
   const password = crypto.randomUUID();
