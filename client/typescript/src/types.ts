@@ -96,7 +96,7 @@ export interface ReadOptions extends CallOptions {
 }
 
 export interface QueryOptions extends ReadOptions {
-  /** "strict" is the default. See docs/consistency.md. */
+  /** "strict" is the default. See docs/transactions.md#read-levels. */
   level?: "strict" | "snapshot" | "stale";
   /** The maximum age of a stale read; 10 seconds by default. */
   maxStalenessMs?: number;

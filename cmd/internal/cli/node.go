@@ -56,7 +56,7 @@ run.
 user, and prints a connection string that includes them.
 
 --test-users enables authentication, creates an admin user, and serves a login page on
-PORT+4. There, any name gets a token with ROLE, without a password. See docs/logins.md.
+PORT+4. There, any name gets a token with ROLE, without a password. See docs/tutorial.md.
 
 --regions runs one cluster for each name, and links all their collections in both
 directions over a simulated long-distance network. See docs/links.md.
