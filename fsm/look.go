@@ -19,7 +19,7 @@ import (
 
 // A read in two looks. The first look reads at any replica, without waiting, and notes what
 // it has read (Glance). The second asks each leader whether any of that has changed since
-// (Touching, then Unchanged). docs/cuts.md has the rules and their proof.
+// (Touching, then Unchanged). router/engine/commit/DESIGN.md has the rules and their proof.
 
 // Seen is what a first look has read of one collection in one group: rows that were there, and
 // places where there was none.

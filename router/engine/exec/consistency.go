@@ -13,7 +13,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// consistency is how a find gets a result that was valid at one instant. docs/cuts.md has the protocols.
+// consistency is how a find gets a result that was valid at one instant.
+// router/engine/commit/DESIGN.md has the protocols.
 type consistency uint8
 
 const (
