@@ -85,3 +85,26 @@ func TestFoundByDifferential(t *testing.T) {
 		}
 	}
 }
+
+func TestNestedSetFieldKeepsPositions(t *testing.T) {
+	set := func(input, name, value string) string {
+		return `{"$setField":{"field":"` + name + `","input":` + input + `,"value":` + value + `}}`
+	}
+	unset := func(input, name string) string {
+		return `{"$unsetField":{"field":"` + name + `","input":` + input + `}}`
+	}
+	const object, missing, failing = `"$o"`, `"$none"`, `{"$size":"$none"}`
+	body := parse(t, `{"o":{"p":1,"q":2}}`)
+	for _, tc := range [][2]string{
+		{set(set(object, "p", missing), "p", "5"), `object {"p":5,"q":2}`},
+		{set(unset(unset(object, "p"), "q"), "p", "5"), `object {"p":5}`},
+		{set(set(unset(object, "z"), "y", "4"), "z", "5"), `object {"p":1,"q":2,"z":5,"y":4}`},
+		{unset(set(object, "p", "5"), "p"), `object {"q":2}`},
+		{unset(set(missing, "p", failing), "q"), `null null`},
+		{set(set(object, "p", "null"), "q", failing), `error 17124`},
+	} {
+		if got := evaluate(t, parse(t, tc[0]), body, Options{Foreign: true}); got != tc[1] {
+			t.Errorf("%s is %s, want %s", tc[0], got, tc[1])
+		}
+	}
+}

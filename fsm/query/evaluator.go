@@ -231,12 +231,13 @@ func (x *expr) decidedByNull(first []doc.Raw) bool {
 		return false
 	}
 	switch x.op.name {
-	case "$indexOfArray", "$indexOfBytes", "$indexOfCP", "$round", "$trunc", "$trim", "$ltrim", "$rtrim", "$dateTrunc":
+	case "$indexOfArray", "$indexOfBytes", "$indexOfCP", "$round", "$trunc", "$trim", "$ltrim", "$rtrim", "$dateTrunc",
+		"$setField", "$unsetField":
 		return nullish(first[0])
 	case "$slice":
 		return len(first) == 2 && anyNullish(first)
 	case "$add", "$multiply", "$bitAnd", "$bitOr", "$bitXor", "$concat", "$concatArrays", "$setUnion", "$setIntersection",
-		"$setField", "$dateAdd", "$dateSubtract", "$dateDiff", "$dateFromParts":
+		"$dateAdd", "$dateSubtract", "$dateDiff", "$dateFromParts":
 		for i, v := range first {
 			if x.args[i] != nil && nullish(v) {
 				return true

@@ -133,8 +133,8 @@ func parseSetField(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 	if err != nil {
 		return nil, err
 	}
-	slices.Reverse(x.args[1:]) // the input is evaluated before the value
-	switch name := x.args[0]; {
+	name, input := x.args[0], x.args[len(x.args)-1]
+	switch {
 	case name.shape != shapeValue:
 		return nil, at.field("field").bad(4161106, "the name of a field is the same for all documents")
 	case name.value.Kind() != doc.KindString:
@@ -144,11 +144,22 @@ func parseSetField(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 			return nil, at.field("field").bad(9534700, "the name of a field cannot have a zero byte")
 		}
 	}
+	var value *expr // missing: the field is removed
+	if at.name == "$setField" {
+		value = x.args[1]
+	}
+	// Nested calls become one, so that a field that is removed and set again keeps its position, as in MongoDB.
+	earlier := []*expr{input}
+	if input.op != nil && (input.op.name == "$setField" || input.op.name == "$unsetField") {
+		earlier = input.args
+	}
+	x.args = slices.Concat(earlier, []*expr{name, value})
 	return x, nil
 }
 
+// opSetField takes a document, and then a name and a value for each change.
 func opSetField(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	input := args[1]
+	input := args[0]
 	if input.Kind() != doc.KindMap {
 		return x.mismatch(input, 4161105, "a document")
 	}
@@ -159,12 +170,10 @@ func opSetField(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	for it := input.Iter(); it.Next(); {
 		out.pairs = append(out.pairs, pair{it.Key(), it.Value()})
 	}
-	name, _ := args[0].Text()
-	var value doc.Raw // missing: the field is taken away
-	if len(args) == 3 {
-		value = args[2]
+	for change := range slices.Chunk(args[1:], 2) {
+		name, _ := change[0].Text()
+		out.set(name, change[1])
 	}
-	out.set(name, value)
 	return out.make(e), nil
 }
 
