@@ -31,4 +31,9 @@ func TestOwnOperations(t *testing.T) {
 	owner(`{"currentOp":1,"$db":"admin"}`, mongoDenied)
 	root(list(idle), "shop.secret", "shop.mine", "idleSession")
 	root(list(idle+`,"allUsers":false`), "shop.secret", "!shop.mine")
+
+	root(`{"dropUser":"owner"}`, mongoOK)
+	root(`{"createUser":"owner","pwd":"p","roles":["dbOwner"]}`, mongoOK)
+	as("owner", "p", "shop")(list(idle), mongoOK, "!shop.mine")
+	root(list(idle), "shop.mine")
 }

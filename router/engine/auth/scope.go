@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
@@ -87,6 +88,15 @@ func (s Scope) User() string {
 		return ""
 	}
 	return s.user.Name
+}
+
+// SameCredentials reports whether two scopes are of one user with one password. Each password has its own salt, so
+// this is false for a user that was dropped and created again.
+func (s Scope) SameCredentials(other Scope) bool {
+	if s.user == nil || other.user == nil {
+		return false
+	}
+	return s.user.Name == other.user.Name && bytes.Equal(s.user.Credentials.Salt, other.user.Credentials.Salt)
 }
 
 // Readable returns the ID prefixes that the scope may read, in order. The empty prefix stands for all IDs.

@@ -34,7 +34,7 @@ func (c *call) currentOpStage(ctx context.Context, options doc.Raw) ([]any, erro
 	if !allUsers && c.s.o.Logins.Needed() {
 		owners = sessionOwners{c.conn.who.User}
 	}
-	all, err := c.operations(ctx, owners != nil) // it checks the permission for other users
+	all, err := c.operations(ctx, owners != nil, f.flag("localOps")) // it checks the permission for other users
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (c *call) currentOpStage(ctx context.Context, options doc.Raw) ([]any, erro
 		all = append(all, c.s.idleConnections(owners)...)
 	}
 	if f.flag("idleCursors") {
-		all = append(all, c.s.idleCursors(owners)...)
+		all = append(all, c.idleCursors(owners != nil)...)
 	}
 	if f.flag("idleSessions") || !f.has("idleSessions") {
 		all = append(all, c.s.idleSessions(owners)...)
@@ -66,16 +66,19 @@ func (s *Server) idleConnections(owners sessionOwners) (out []any) {
 	return out
 }
 
-func (s *Server) idleCursors(owners sessionOwners) (out []any) {
+// idleCursors lists this node's cursors, or with own those of the caller. A name does not identify the caller,
+// because a cursor can outlive its user.
+func (c *call) idleCursors(own bool) (out []any) {
+	s := c.s
 	s.cursors.mu.Lock()
 	defer s.cursors.mu.Unlock()
-	for id, c := range s.cursors.all {
-		if c.busy && c.ahead == nil || !owners.has(c.user) {
+	for id, cur := range s.cursors.all {
+		if cur.busy && cur.ahead == nil || own && !c.scope.SameCredentials(cur.scope) {
 			continue
 		}
 		out = append(out, doc.Ordered{
-			{Name: "type", Value: "idleCursor"}, {Name: "host", Value: s.nodeName()}, {Name: "ns", Value: c.ns},
-			{Name: "cursor", Value: doc.D{"cursorId": doc.Long(id), "lastAccessDate": c.used}},
+			{Name: "type", Value: "idleCursor"}, {Name: "host", Value: s.nodeName()}, {Name: "ns", Value: cur.ns},
+			{Name: "cursor", Value: doc.D{"cursorId": doc.Long(id), "lastAccessDate": cur.used}},
 		})
 	}
 	return out

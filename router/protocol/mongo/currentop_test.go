@@ -3,6 +3,8 @@ package mongo
 import (
 	"testing"
 
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/router/running"
 )
 
@@ -32,4 +34,18 @@ func TestIdleOperations(t *testing.T) {
 		step{currentOpOf(`"localOps":true,"targetAllNodes":true`), failsWith(9)},
 	)
 	other.until(currentOpOf(`"idleConnections":true`), `"client":"`+k.conn.LocalAddr().String()+`","active":false`)
+}
+
+func TestLocalOperations(t *testing.T) {
+	nodes := routertest.NewFakeCluster(t, 2, 1).Nodes
+	_, addr := serve(t, Options{Engine: routertest.Component[*engine.Engine](nodes["n1"].Router)})
+	for name, n := range nodes {
+		info := running.Info{Collection: "on." + string(name), What: "find", Shape: func() string { return "{}" }}
+		n.Router.Opts.Running.Begin(info, func() {})
+	}
+	dial(t, addr).steps(
+		step{currentOpOf(""), `"on.n2"`},
+		step{currentOpOf(`"localOps":true`), `"on.n1"`},
+		step{currentOpOf(`"localOps":true`), `!"on.n2"`},
+	)
 }

@@ -78,9 +78,9 @@ func operationKind(command string) string {
 	return cmp.Or(kinds[command], "command")
 }
 
-// operations lists what runs now on any node. With own, it lists the caller's commands on this node instead, which
-// needs no permission.
-func (c *call) operations(ctx context.Context, own bool) ([]any, error) {
+// operations lists what runs now on any node, or with local on this one. With own, it lists the caller's commands on
+// this node instead, which needs no permission.
+func (c *call) operations(ctx context.Context, own, local bool) ([]any, error) {
 	all := []any{}
 	if own {
 		for _, q := range c.s.o.Running.ListOf(c.conn.who.User) {
@@ -89,7 +89,7 @@ func (c *call) operations(ctx context.Context, own bool) ([]any, error) {
 		}
 		return all, nil
 	}
-	running, e := c.engine.Running(ctx, &api.RunningRequest{})
+	running, e := c.engine.Running(ctx, &api.RunningRequest{Here: local})
 	if e != nil {
 		return nil, e
 	}
@@ -116,7 +116,7 @@ func listedOperation(node string, q *api.RunningQuery) doc.Ordered {
 }
 
 func runCurrentOp(ctx context.Context, c *call, r *reply) error {
-	all, err := c.operations(ctx, c.flag("$ownOps") && c.s.o.Logins.Needed())
+	all, err := c.operations(ctx, c.flag("$ownOps") && c.s.o.Logins.Needed(), false)
 	if err != nil {
 		return err
 	}
