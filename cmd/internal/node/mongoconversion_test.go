@@ -54,5 +54,12 @@ func TestMongoUniqueConversion(t *testing.T) {
 		{create(`"key":{"g":1},"name":"g"`), ok},
 		{create(`"key":{"g":1},"name":"g","global":false`), `"code":85`},
 		{`{"collMod":"c","index":{"name":"g","prepareUnique":true}}`, `"code":67`},
+
+		// The drop of an index includes its successor, but no other index with such a name.
+		{create(`"key":{"a":1},"name":"a~next","prepareUnique":true`), ok},
+		{create(`"key":{"x":1},"name":"b~next"`), ok},
+		{`{"dropIndexes":"c","index":["a","b"]}`, ok},
+		{`{"dropIndexes":"c","index":"a~next"}`, `"code":27`},
+		{`{"dropIndexes":"c","index":"b~next"}`, ok},
 	})
 }

@@ -248,6 +248,10 @@ func runDropIndexes(ctx context.Context, c *call, r *reply) error {
 		}
 	}
 	for _, one := range names {
+		// The successor goes first, so that a repetition of an interrupted command still finds the index.
+		if err := c.dropSuccessor(ctx, d, catalog.IndexName(one)); err != nil {
+			return err
+		}
 		if err := c.dropIndex(ctx, d.Collection.Name, catalog.IndexName(one)); err != nil {
 			return err
 		}

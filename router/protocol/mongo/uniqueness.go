@@ -3,6 +3,7 @@ package mongo
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -92,6 +93,20 @@ func (c *call) abandonSuccessor(d *api.Descriptor, f *fields, name string) []api
 		return nil
 	}
 	return []api.AlterRequest{{Name: d.Collection.Name, Action: api.AlterDropIndex, Index: *next}}
+}
+
+// dropSuccessor drops what an interrupted conversion of an index has left, if anything. Its name alone does not
+// identify a successor, because users can choose such a name too.
+func (c *call) dropSuccessor(ctx context.Context, d *api.Descriptor, name string) error {
+	old := definition.IndexNamed(d, name)
+	next := definition.IndexNamed(d, catalog.IndexName(name+successorSuffix))
+	if old == nil || next == nil || old.Spec.Unique == next.Spec.Unique {
+		return nil
+	}
+	if !slices.Equal(old.Spec.Fields, next.Spec.Fields) {
+		return nil
+	}
+	return c.dropIndex(ctx, d.Collection.Name, next.Spec.Name)
 }
 
 // convertIndex makes a change of uniquenessChanges. After an interruption, a repetition finds the successor.
