@@ -127,6 +127,8 @@ func TestLiveImportLosesNothing(t *testing.T) {
 			m.must(c.InsertOne(ctx, bsonOf("_id", 1, "at", time.Now(), "m", 2)))
 			m.idb(exit.Incomplete, append(m.args[:3:3], "--check"))
 			m.once(exit.Incomplete, "_id 1: several documents of the time series")
+			m.must(c.InsertOne(ctx, bsonOf("_id", 1, "at", time.Now(), "m", 3)))
+			m.once(exit.Incomplete, "2 documents rejected", "_id 1: several documents of the time series")
 		}
 	})
 

@@ -131,7 +131,9 @@ func (m *liveCopy) summary(elapsed time.Duration) LiveSummary {
 	s := LiveSummary{From: m.from.hosts, Collections: len(m.parts), Documents: m.documents.Load(), Changes: m.changes.Load(), Seconds: float64(elapsed.Milliseconds()) / 1000}
 	s.Compared, s.Missing = m.compared.Load(), len(m.problems)
 	for _, p := range m.parts {
-		s.Refused += int64(len(p.rejected))
+		for _, reported := range p.rejected {
+			s.Refused += int64(max(reported, 1))
+		}
 		s.Different += int64(len(p.differences) + p.unlisted)
 		s.Missing += len(p.problems)
 	}

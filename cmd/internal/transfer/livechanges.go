@@ -395,7 +395,10 @@ func (m *liveCopy) resolve(ctx context.Context, p *livePart, changes []liveChang
 		item, ok := importItem{id: id}, valid
 		switch documents := found[id]; {
 		case len(documents) > 1:
-			ok, err = false, m.reject(ctx, p, key, record{bson: documents[1]}.text(), errDuplicateID)
+			ok = false
+			for n := 1; n < len(documents) && err == nil; n++ {
+				err = m.rejectNth(ctx, p, key, n, record{bson: documents[n]}.text(), p.duplicateID())
+			}
 		case len(documents) == 1:
 			item, ok, err = m.convert(ctx, p, documents[0])
 		case !valid:

@@ -108,8 +108,9 @@ type livePart struct {
 	problems    []string // why some of them are not here
 
 	mu sync.Mutex
-	// rejected has the state IDs of the liveRejections. The value says that this run has reported the document.
-	rejected map[string]bool
+	// rejected has the state IDs of the liveRejections. The value is the number of documents with that _id which
+	// this run has reported.
+	rejected map[string]int
 
 	differences map[string]liveDifference // by document ID
 	unlisted    int                       // differences beyond maxDifferences
@@ -287,7 +288,7 @@ func (m *liveCopy) resume(ctx context.Context) error {
 		}
 	}
 	return m.eachRejection(ctx, func(p *livePart, id string, _ liveKey) error {
-		p.rejected[id] = false
+		p.rejected[id] = 0
 		return nil
 	})
 }
@@ -351,7 +352,7 @@ func (m *liveCopy) wanted(name string) bool {
 
 // add makes a part of the copy.
 func (m *liveCopy) add(c liveCollection, state liveState) *livePart {
-	p := &livePart{liveCollection: c, state: state, store: newClientStore(m.db, c.name), unsettled: c.kind != "", rejected: map[string]bool{}}
+	p := &livePart{liveCollection: c, state: state, store: newClientStore(m.db, c.name), unsettled: c.kind != "", rejected: map[string]int{}}
 	_, noValidator := c.options.LookupErr(validator.FieldValidator)
 	p.store.bypass = m.bypass || noValidator == nil // see settlePolicies
 	p.run = &importRun{
@@ -516,16 +517,19 @@ func (m *liveCopy) copyPart(ctx context.Context, p *livePart) error {
 // previous document. A sharded source or a time series can repeat an _id; all but the first are rejected.
 func (m *liveCopy) nextDocuments(ctx context.Context, p *livePart, cur *mongo.Cursor, last *liveKey) (documents []driver.Raw, err error) {
 	previous, _ := last.id()
+	repeats := 0
 	for size := 0; size < importBatchBytes && len(documents) < importBatchDocs && cur.Next(ctx); {
 		*last = keyOfDocument(cur.Current)
 		id, _ := last.id()
 		if id == previous {
-			if err := m.reject(ctx, p, *last, record{bson: cur.Current}.text(), p.duplicateID()); err != nil {
+			repeats++
+			text := record{bson: cur.Current}.text()
+			if err := m.rejectNth(ctx, p, *last, repeats, text, p.duplicateID()); err != nil {
 				return nil, err
 			}
 			continue
 		}
-		previous = id
+		previous, repeats = id, 0
 		documents = append(documents, slices.Clone(cur.Current))
 		size += len(cur.Current)
 	}

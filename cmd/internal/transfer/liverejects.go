@@ -50,18 +50,23 @@ func (m *liveCopy) rejectionID(p *livePart, id string) string {
 
 // reject records a document that cannot be stored, and reports it once in a run.
 func (m *liveCopy) reject(ctx context.Context, p *livePart, key liveKey, text []byte, why error) error {
+	return m.rejectNth(ctx, p, key, 1, text, why)
+}
+
+// rejectNth is reject for the nth rejected document with one _id, counted from 1.
+func (m *liveCopy) rejectNth(ctx context.Context, p *livePart, key liveKey, n int, text []byte, why error) error {
 	id, _ := key.id()
 	id = m.rejectionID(p, id)
 	p.mu.Lock()
 	reported, stored := p.rejected[id]
-	p.rejected[id] = true
+	p.rejected[id] = max(reported, n)
 	p.mu.Unlock()
 	if !stored {
 		if _, err := m.db.Collection(LiveStates).Put(ctx, id, liveRejection{p.name, key, exit.OneLine(why)}); err != nil {
 			return err
 		}
 	}
-	if reported {
+	if n <= reported {
 		return nil
 	}
 	return p.run.refuse(&p.run.bad, 0, text, fmt.Errorf("_id %s: %w", key, why))
