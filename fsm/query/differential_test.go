@@ -64,6 +64,8 @@ func TestFoundByDifferential(t *testing.T) {
 		{`{"$trim":{"input":"$none","chars":{"$size":"$none"}}}`, `null`},
 		{`{"$year":{"date":"$none","timezone":{"$size":"$none"}}}`, `null`},
 		{`{"$setField":{"field":"p","input":"$none","value":{"$size":"$none"}}}`, `null`},
+		{`{"$setField":{"field":"p","input":"$none","value":{"$setEquals":["$empty",1]}}}`, `null`},
+		{`{"$setField":{"field":"p","input":"$$ROOT","value":{"$setEquals":["$empty",1]}}}`, ``},
 		{`{"$dateFromParts":{"year":{"$size":"$none"},"hour":"$none"}}`, `null`},
 		{`{"$dateFromParts":{"year":{"$size":"$none"}}}`, ``},
 		{`{"$cond":["$none",{"$sortArray":{"input":3,"sortBy":1}},1]}`, `1`},

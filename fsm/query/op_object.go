@@ -242,15 +242,27 @@ func parseSetEquals(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 	if err == nil && len(x.args) < 2 {
 		return nil, at.bad(17045, "$setEquals takes at least 2 arguments, %d were given", len(x.args))
 	}
-	for i := 0; err == nil && i < len(x.args); i++ {
-		if arg := x.args[i]; arg.shape == shapeValue && arg.value.Kind() != doc.KindArray {
-			return nil, at.element(i).bad(5887502, "$setEquals takes arrays, not %s", phrase(arg.value))
-		}
+	if err != nil {
+		return nil, err
 	}
-	return x, err
+	for i, arg := range x.args {
+		if arg.shape != shapeValue || arg.value.Kind() == doc.KindArray {
+			continue
+		}
+		wrong := at.element(i).bad(5887502, "$setEquals takes arrays, not %s", phrase(arg.value))
+		if p.late == 0 {
+			return nil, wrong
+		}
+		x.extra = wrong // the call may never be evaluated
+		break
+	}
+	return x, nil
 }
 
 func opSetEquals(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
+	if wrong, ok := x.extra.(error); ok {
+		return nil, wrong
+	}
 	var set []doc.Raw
 	equal := true
 	for i, v := range args {
