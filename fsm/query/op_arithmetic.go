@@ -197,6 +197,9 @@ func opSubtract(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		}
 		if okB {
 			by, ok := nearest(b)
+			if ok && by == math.MinInt64 && t.UnixMilli() < 0 { // by has no negation, but the difference fits
+				return e.date(t.UnixMilli() - by), nil
+			}
 			if !ok || by == math.MinInt64 {
 				return nil, x.at.failed(codeOverflow, "the timestamp would be out of range")
 			}
@@ -226,7 +229,7 @@ func opSubtract(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 func nearest(n number) (int64, bool) {
 	switch n.width {
 	case widthFloat:
-		return int64(math.Round(n.f)), math.Abs(n.f) < 1<<63
+		return int64(math.Round(n.f)), n.f >= -1<<63 && n.f < 1<<63
 	case widthDecimal:
 		var whole apd.Decimal
 		if n.d.Form != apd.Finite || rounded(&whole, n.d, apd.RoundHalfEven) != nil {
