@@ -15,56 +15,54 @@ import (
 
 // notes are remarks on commands and stages, for the table in the manual.
 var notes = map[string]string{
-	"aggregate":                "See the stages below.",
-	"bulkWrite":                "Each operation behaves like the corresponding command.",
 	"callProcedure":            "Only in idb: runs the [stored procedure](plugins.md#stored-procedures) of a plugin.",
-	"createUser":               "See [users and roles](mongodb-admin.md#create-a-user-for-an-application).",
+	"checkMetadataConsistency": "Finds nothing, because all shard groups have one catalog.",
 	"currentOp":                "Lists operations on all nodes. An `opid` is a string such as `n1:17`.",
-	"delete":                   "A delete that exceeds one transaction uses several.",
+	"delete":                   "Uses several transactions if it exceeds one.",
 	"explain":                  "Shows [idb's plan](query-planner.md) in MongoDB's format.",
 	"getMore":                  "Supports exhaust cursors. A cursor exists on one node only.",
 	"insert":                   "Up to 500 documents are one transaction.",
-	"mapReduce":                "Use `aggregate`.",
-	"replSetGetConfig":         "With [`mongo-replica-set`](drivers.md#appear-as-a-replica-set).",
-	"replSetGetStatus":         "With [`mongo-replica-set`](drivers.md#appear-as-a-replica-set).",
-	"update":                   "An update that exceeds one transaction uses several.",
-	"$changeStream":            "First stage only. See the [differences](mongodb.md#change-stream-differences).",
-	"$collStats":               "First stage only. See [statistics](mongodb-admin.md#statistics).",
-	"$indexStats":              "First stage only. See [statistics](mongodb-admin.md#statistics).",
-	"profile":                  "See [the profiler](mongodb-admin.md#the-profiler).",
-	"splitVector":              "See [connectors](mongodb-admin.md#split-a-collection-into-ranges).",
-	"checkMetadataConsistency": "Finds nothing, because all shard groups have one catalog. `idb check` compares replicas.",
-	"top":                      "See [statistics](mongodb-admin.md#statistics).",
-	splitStage:                 "Last stage of a [change stream](mongodb.md#change-stream-differences) only.",
-	"$currentOp":               "First stage only. Idle connections, cursors and sessions are those of this node.",
-	"$merge":                   "Not allowed in a transaction.",
-	"$out":                     "Not allowed in a transaction.",
-	"$searchMeta":              "See [counts and facets](text-search.md#counts-and-facets).",
-	"$vectorSearch":            "See [vector search](vector-search.md).",
+	"planCacheClear":           "Clears the collection's plans of all shapes, on this node.",
+	"update":                   "Uses several transactions if it exceeds one.",
 
-	"planCacheClear":      "Clears the collection's plans of all shapes, on this node.",
-	"planCacheSetFilter":  "See [query settings](mongodb-admin.md#index-filters).",
-	"setQuerySettings":    "See [query settings](mongodb-admin.md#query-settings). `queryFramework` is rejected.",
-	"$listClusterCatalog": "First stage only. No collection has a shard key, so none is reported as `sharded`.",
-	"$querySettings":      "First stage only.",
+	"$currentOp":          "With `localOps`, and for idle connections, cursors and sessions, lists only this node.",
+	"$listClusterCatalog": "Reports no collection as `sharded`.",
+}
+
+// pages are the sections of the manual that describe commands and stages.
+var pages = map[string]string{
+	"createUser":         "mongodb-admin.md#create-a-user-for-an-application",
+	"planCacheSetFilter": "mongodb-admin.md#index-filters",
+	"profile":            "mongodb-admin.md#the-profiler",
+	"replSetGetConfig":   "drivers.md#appear-as-a-replica-set",
+	"replSetGetStatus":   "drivers.md#appear-as-a-replica-set",
+	"setQuerySettings":   "mongodb-admin.md#query-settings",
+	"splitVector":        "mongodb-admin.md#split-a-collection-into-ranges",
+	"top":                "mongodb-admin.md#statistics",
+	"$changeStream":      "mongodb.md#change-stream-differences",
+	splitStage:           "mongodb.md#change-stream-differences",
+	"$collStats":         "mongodb-admin.md#statistics",
+	"$indexStats":        "mongodb-admin.md#statistics",
+	"$searchMeta":        "text-search.md#counts-and-facets",
+	"$vectorSearch":      "vector-search.md",
 }
 
 // gaps describe commands and stages that are partially supported.
 var gaps = map[string]string{
 	"abortTransaction":  "Collections and indexes created by the transaction remain.",
-	"collMod":           "Sets the [validator](schemas.md), idb's [`accessPolicy`](policies.md), `hidden`, `expireAfterSeconds`, [uniqueness](mongodb-admin.md#make-an-index-unique) and idb's `global` of an index, `viewOn` and `pipeline` of a view, `timeseries` and `expireAfterSeconds` of a time series, `cappedSize` and `cappedMax`, and the [retention](history.md) of a collection with `retentionSeconds` (0: the default; -1: forever) and `keepVersions`. `changeStreamPreAndPostImages` is [only listed](mongodb-admin.md#collection-options).",
+	"collMod":           "Sets the [validator](schemas.md), idb's [`accessPolicy`](policies.md), `hidden`, `expireAfterSeconds`, [uniqueness](mongodb-admin.md#make-an-index-unique) and idb's `global` of an index, `viewOn` and `pipeline` of a view, `timeseries` and `expireAfterSeconds` of a time series, `cappedSize` and `cappedMax`, and the [retention](history.md) of a collection with `retentionSeconds` (0: the default; -1: forever) and `keepVersions`.",
 	"collStats":         "Sizes cover documents, not indexes.",
-	"create":            "Collections, [time series](mongodb.md#time-series) and views. A [capped collection](collections.md#insertion-order) counts stored bytes. `insertionOrder` is idb's own option.",
+	"create":            "Collections, also capped, [time series](mongodb.md#time-series) and views. `insertionOrder` is idb's own option.",
 	"createIndexes":     "Unique, sparse, partial, hidden, global, hashed, wildcard, text, geospatial and TTL [indexes](indexes.md).",
 	"find":              "No `showRecordId`.",
 	"getCmdLineOpts":    "Returns no settings.",
 	"getLog":            "Returns no log lines.",
 	"getDiagnosticData": "Has the sections `serverStatus` and `replSetGetStatus`.",
 	"killAllSessions":   "Aborts transactions and closes cursors on this node.",
-	"$planCacheStats":   "First stage only. Lists the indexes and the cost of each [cached plan](query-planner.md#plan-cache) on this node.",
+	"$planCacheStats":   "Lists the indexes and the cost of each [cached plan](query-planner.md#plan-cache) on this node.",
 	"validate":          "Only counts documents. Use `idb check` to compare replicas.",
 	"$search":           "The operators and options of [full-text search](text-search.md).",
-	"$listSessions":     "First stage only. Lists sessions with a transaction on this node.",
+	"$listSessions":     "Lists sessions with a transaction on this node.",
 }
 
 // manual are MongoDB's commands for applications and tools that a mongos has, without those for
@@ -95,31 +93,41 @@ func stageExists(t *testing.T, name string) bool {
 	return !errors.As(err, &bad) || bad.Mongo != codeUnknownStage
 }
 
-// TestDocs: docs/mongodb-commands.md has a table of the commands and stages that there are.
+// writeSection lists commands or stages. Only those with a remark get a row of the table.
+func writeSection(b *strings.Builder, title string, names []string, exists func(string) bool) {
+	var supported, missing, rows []string
+	for _, name := range names {
+		shown := "`" + name + "`"
+		if pages[name] != "" {
+			shown = fmt.Sprintf("[%s](%s)", shown, pages[name])
+		}
+		switch {
+		case !exists(name):
+			missing = append(missing, shown)
+		case gaps[name] != "":
+			rows = append(rows, fmt.Sprintf("| %s (partial) | %s |\n", shown, gaps[name]))
+		case notes[name] != "":
+			rows = append(rows, fmt.Sprintf("| %s | %s |\n", shown, notes[name]))
+		default:
+			supported = append(supported, shown)
+		}
+	}
+	fmt.Fprintf(b, "\n## %s\n\nSupported: %s.\n\n", title, strings.Join(supported, ", "))
+	fmt.Fprintf(b, "| Also supported | Notes |\n|---|---|\n%s\n", strings.Join(rows, ""))
+	if len(missing) > 0 {
+		fmt.Fprintf(b, "Not supported: %s.\n", strings.Join(missing, ", "))
+	}
+}
+
+// TestDocs: docs/mongodb-commands.md lists the commands and stages that there are.
 // IDB_TEST_GOLDEN=write writes it anew.
 func TestDocs(t *testing.T) {
 	var b strings.Builder
-	row := func(name string, there bool) {
-		state, note := "yes", notes[name]
-		switch {
-		case !there:
-			state = "no"
-		case gaps[name] != "":
-			state, note = "partial", gaps[name]
-		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", name, state, note)
-	}
 	all := append(Commands(), manual...)
+	all = slices.DeleteFunc(all, func(name string) bool { return name == "configureFailPoint" })
 	slices.Sort(all)
-	b.WriteString("| Command or stage | Supported | Notes |\n|---|---|---|\n")
-	for _, name := range slices.Compact(all) {
-		if name != "configureFailPoint" {
-			row(name, commands[name] != nil)
-		}
-	}
-	for _, name := range manualStages {
-		row(name, stageExists(t, name))
-	}
+	writeSection(&b, "Commands", slices.Compact(all), func(name string) bool { return commands[name] != nil })
+	writeSection(&b, "Stages", manualStages, func(name string) bool { return stageExists(t, name) })
 	const path, begin, end = "../../../docs/mongodb-commands.md", "<!-- table: made by TestDocs -->\n", "<!-- end of the table -->"
 	text, err := os.ReadFile(path)
 	if err != nil {
