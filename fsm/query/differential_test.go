@@ -22,6 +22,9 @@ func TestFoundByDifferential(t *testing.T) {
 		{`{"$toLong":{"$add":["$t",2.5]}}`, `1003`},
 		{`{"$toLong":{"$add":["$t",0.4,0.4]}}`, `1000`},
 		{`{"$toLong":{"$add":[0.4,0.4,"$t"]}}`, `1001`},
+		{`{"$toLong":{"$add":["$t",-9223372036854775808.0]}}`, `-9223372036854774808`},
+		{`{"$toLong":{"$subtract":[{"$add":["$t",-1005]},-9223372036854775808]}}`, `9223372036854775803`},
+		{`{"$subtract":["$t",-9223372036854775808]}`, ``},
 		{`{"$toString":[[1.0,null,"a\"\n",{"p":"$t"},{"$numberDouble":"NaN"},{"$minKey":1}]]}`, `"[1,null,\"a\\\"\\n\",{\"p\":\"1970-01-01T00:00:01.000Z\"},\"NaN\",\"MinKey\"]"`},
 		{`{"$toString":{"$round":{"$numberDecimal":"1E+3"}}}`, `"1000"`},
 		{`{"$dateFromParts":{"year":2020,"month":"$empty","hour":"$none"}}`, `null`},
@@ -64,6 +67,8 @@ func TestFoundByDifferential(t *testing.T) {
 		{`{"$trim":{"input":"$none","chars":{"$size":"$none"}}}`, `null`},
 		{`{"$year":{"date":"$none","timezone":{"$size":"$none"}}}`, `null`},
 		{`{"$setField":{"field":"p","input":"$none","value":{"$size":"$none"}}}`, `null`},
+		{`{"$setField":{"field":"p","input":"$none","value":{"$setEquals":["$empty",1]}}}`, `null`},
+		{`{"$setField":{"field":"p","input":"$$ROOT","value":{"$setEquals":["$empty",1]}}}`, ``},
 		{`{"$dateFromParts":{"year":{"$size":"$none"},"hour":"$none"}}`, `null`},
 		{`{"$dateFromParts":{"year":{"$size":"$none"}}}`, ``},
 		{`{"$cond":["$none",{"$sortArray":{"input":3,"sortBy":1}},1]}`, `1`},
@@ -82,6 +87,29 @@ func TestFoundByDifferential(t *testing.T) {
 		}
 		if (err != nil) != (tc[1] == "") || err == nil && doc.CompareOrdered(got, parse(tc[1])) != 0 {
 			t.Errorf("%s is %s (%v), want %s", tc[0], got, err, tc[1])
+		}
+	}
+}
+
+func TestNestedSetFieldKeepsPositions(t *testing.T) {
+	set := func(input, name, value string) string {
+		return `{"$setField":{"field":"` + name + `","input":` + input + `,"value":` + value + `}}`
+	}
+	unset := func(input, name string) string {
+		return `{"$unsetField":{"field":"` + name + `","input":` + input + `}}`
+	}
+	const object, missing, failing = `"$o"`, `"$none"`, `{"$size":"$none"}`
+	body := parse(t, `{"o":{"p":1,"q":2}}`)
+	for _, tc := range [][2]string{
+		{set(set(object, "p", missing), "p", "5"), `object {"p":5,"q":2}`},
+		{set(unset(unset(object, "p"), "q"), "p", "5"), `object {"p":5}`},
+		{set(set(unset(object, "z"), "y", "4"), "z", "5"), `object {"p":1,"q":2,"z":5,"y":4}`},
+		{unset(set(object, "p", "5"), "p"), `object {"q":2}`},
+		{unset(set(missing, "p", failing), "q"), `null null`},
+		{set(set(object, "p", "null"), "q", failing), `error 17124`},
+	} {
+		if got := evaluate(t, parse(t, tc[0]), body, Options{Foreign: true}); got != tc[1] {
+			t.Errorf("%s is %s, want %s", tc[0], got, tc[1])
 		}
 	}
 }
