@@ -18,7 +18,6 @@ type Filter struct {
 	text *Text
 
 	geospatial bool
-	random     bool
 }
 
 // op is what a node does. The order is that in which MongoDB looks at conditions.
@@ -102,7 +101,7 @@ func ParseFilter(raw doc.Raw, opts Options) (*Filter, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Filter{root: root, raw: raw, text: p.text, opts: p.Options, geospatial: p.geospatial, random: p.random}, nil
+	return &Filter{root: root, raw: raw, text: p.text, opts: p.Options, geospatial: p.geospatial}, nil
 }
 
 // ParseFilterJSON reads a filter from JSON, MongoDB's Extended JSON included.

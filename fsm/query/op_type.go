@@ -28,14 +28,13 @@ func init() {
 	})
 }
 
-func parseRand(p *parser, at *place, v doc.Raw, _ int) (*expr, error) {
+func parseRand(_ *parser, at *place, v doc.Raw, _ int) (*expr, error) {
 	if kind := v.Kind(); kind != doc.KindMap && kind != doc.KindArray {
 		return nil, at.bad(10065, "$rand takes an empty document, not %s", v.Kind().Phrase())
 	}
 	if v.Len() != 0 {
 		return nil, at.bad(3040501, "$rand takes no arguments")
 	}
-	p.random = true
 	return &expr{shape: shapeCall}, nil
 }
 

@@ -57,7 +57,6 @@ type parser struct {
 	// noExpr: the filter is one of an update, for an array's elements.
 	noExpr bool
 	text   *Text // of a filter
-	random bool  // it has read $rand
 	// late is above 0 in arguments that may never be computed: what is wrong with
 	// their constants is no error until they are.
 	late int

@@ -22,9 +22,6 @@ func (p *parser) sampleRate(at *place, v doc.Raw, depth int) (*node, error) {
 	return p.condition(at, "$expr", below, depth)
 }
 
-// IsRandom reports whether the filter has $rand or $sampleRate.
-func (f *Filter) IsRandom() bool { return f.random }
-
 // MayBeRandom reports whether two evaluations of a filter may differ for one document. A value that looks like such
 // an operator counts too.
 func MayBeRandom(filter doc.Raw) bool {

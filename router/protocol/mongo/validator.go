@@ -7,7 +7,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/jsonschema"
-	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/router/catalog"
 )
@@ -24,11 +23,6 @@ func (c *call) schemaBody(body doc.Raw) (doc.Raw, error) {
 	if c.get(validator.FieldValidator).Len() > 0 {
 		if name, _ := c.list[0].value.Str(); c.db == "admin" || c.db == "config" || c.db == "local" || strings.HasPrefix(name, "system.") {
 			return nil, refuse(codeInvalidOptions, "Document validators are not allowed on %s", c.namespace())
-		}
-		// Only a new validator is checked, so that stored ones keep working. The engine reports other mistakes.
-		filter, err := query.ParseFilter(c.get(validator.FieldValidator), c.options())
-		if err == nil && filter.IsRandom() {
-			return nil, refuse(3040500, "a validator cannot use $rand or $sampleRate")
 		}
 	}
 	for _, name := range validatorOptions {
