@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs the drivers' specification tests with PyMongo's runner against the MongoDB port. It fails unless exactly
 # the tests of specs-failures.txt fail. SPECS names other files of PyMongo's tests, whose results are only printed.
+# IDB names a normal build, without fail points. The tests that need those are then skipped.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 version=4.20.3
@@ -10,7 +11,7 @@ specs=${SPECS:-test/test_crud_unified.py test/test_transactions_unified.py test/
 dir=$PWD/bin/specs
 known=$PWD/scripts/specs-failures.txt
 mkdir -p "$dir"
-"${GO:-go}" build -trimpath -tags mongofailpoints -o "$dir/idb" ./cmd/idb
+[ -n "${IDB:-}" ] || "${GO:-go}" build -trimpath -tags mongofailpoints -o "$dir/idb" ./cmd/idb
 [ -x "$dir/python/bin/python" ] || python3 -m venv "$dir/python"
 pip=("$dir/python/bin/python" -m pip --quiet --disable-pip-version-check)
 if [ ! -d "$dir/pymongo-$version" ]; then
@@ -19,7 +20,7 @@ if [ ! -d "$dir/pymongo-$version" ]; then
     tar -xzf "$dir/pymongo-$version.tar.gz" -C "$dir"
 fi
 
-"$dir/idb" dev --shards 3 --port 0 >"$dir/log" 2>&1 &
+"${IDB:-$dir/idb}" dev --shards 3 --port 0 >"$dir/log" 2>&1 &
 node=$!
 trap 'kill $node' EXIT
 for _ in $(seq 120); do
@@ -36,4 +37,11 @@ if [ -n "${SPECS:-}" ] || [ $status -gt 1 ]; then # 1: tests have failed
     exit $status
 fi
 sed -nE 's/^(FAILED|ERROR) [^ ]*::([^ :]+::[^ ]+).*/\2/p' "$dir/results" | sort -u >"$dir/failures"
+if [ -n "${IDB:-}" ]; then
+    if grep -vxFf "$known" "$dir/failures"; then
+        echo "these failures are not in $known" >&2
+        exit 1
+    fi
+    exit
+fi
 grep -vE '^(#|$)' "$known" | sort | diff -u --label "known failures" --label "failures" - "$dir/failures"
