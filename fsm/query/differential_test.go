@@ -113,3 +113,22 @@ func TestNestedSetFieldKeepsPositions(t *testing.T) {
 		}
 	}
 }
+
+// The results are those of MongoDB 8.0.
+func TestSumOfDoublesAndDecimal(t *testing.T) {
+	for numbers, want := range map[string]string{
+		`9223372036854775807,1e-7`:      "9223372036854775807.000000100000000",
+		`1e-7,1e20`:                     "100000000000000000000.0000001000000",
+		`4611686018427387904,0.5`:       "4611686018427387904.5",
+		`4611686018427387904,0.25,0.75`: "4611686018427387905",
+		`100.0`:                         "100",
+		`1e22`:                          "10000000000000000000000",
+		`1e300`:                         "1.000000000000000052504760255204420E+300",
+		`0.1,0.2`:                       "0.3000000000000000166533453693773481",
+	} {
+		sum := parse(t, `{"$toString":{"$sum":[`+numbers+`,{"$numberDecimal":"0"}]}}`)
+		if got := evaluate(t, sum, parse(t, `{}`), Options{Foreign: true}); got != `string "`+want+`"` {
+			t.Errorf("the sum of %s is %s, want %s", numbers, got, want)
+		}
+	}
+}

@@ -76,9 +76,8 @@ func (t *total) number() number {
 		floats := sum{high: all.high}
 		floats.add(all.low) // so that high is the nearest double
 		if floats.high != 0 || floats.low != 0 {
-			f := floatDecimal(floats.high, 34)
-			_, _ = decimals.Add(f, f, floatDecimal(floats.low, 34))
-			shorten(f, 0)
+			f := nearestDecimal(floats.high)
+			_, _ = decimals.Add(f, f, nearestDecimal(floats.low))
 			_, _ = decimals.Add(d, d, f)
 		}
 		return number{width: widthDecimal, d: d}
@@ -93,6 +92,16 @@ func (t *total) number() number {
 		return number{width: widthLong, i: t.ints}
 	}
 	return number{width: t.widest, i: t.ints}
+}
+
+// nearestDecimal converts a double with 34 digits. An exact result has no zeros at the end of its fraction.
+func nearestDecimal(f float64) *apd.Decimal {
+	d := floatDecimal(f, 34)
+	exact, isFinite := new(big.Rat).SetString(d.String())
+	if isFinite && exact.Cmp(new(big.Rat).SetFloat64(f)) == 0 {
+		shorten(d, 0)
+	}
+	return d
 }
 
 // whole is a sum of ints that left the 64 bits on the way and has come back. So the sum is the same
