@@ -51,21 +51,22 @@ type Query struct {
 type Cursor struct {
 	pipeline.Source
 
-	session  *Session
-	owner    *auth.Principal // receives the results
-	query    Query           // with its views resolved
-	snapshot pipeline.Snapshot
-	history  historyLease
-	scope    auth.Scope      // the permissions when they were last checked
-	checked  *placement.View // against which they were
-	reads    []string        // collections
-	views    map[string]*openView
-	depth    int // of the views that are being parsed
-	named    int // how many stages name a collection
-	uses     []api.IndexUse
-	trace    *pipeline.Trace // of a pipeline with Explain
-	writes   bool
-	observer resultObserver
+	session       *Session
+	owner         *auth.Principal // receives the results
+	query         Query           // with its views resolved
+	snapshot      pipeline.Snapshot
+	history       historyLease
+	scope         auth.Scope      // the permissions when they were last checked
+	checked       *placement.View // against which they were
+	reads         []string        // collections
+	views         map[string]*openView
+	hasRandomView bool // one of them may have random results
+	depth         int  // of the views that are being parsed
+	named         int  // how many stages name a collection
+	uses          []api.IndexUse
+	trace         *pipeline.Trace // of a pipeline with Explain
+	writes        bool
+	observer      resultObserver
 
 	inheritsFrom string // the collection whose default collation the query has, until its first result
 	request      *Query // as it was given, while the cursor may start over; else nil
@@ -185,10 +186,6 @@ func (c *Cursor) openPipeline(ctx context.Context) error {
 		env.Order = q.Order
 	}
 	env.InsertionOrder = c.session.e.optionsOf(q.Collection).InsertionOrder()
-	v := c.session.e.Opts.Placement.View()
-	if coll, ok := v.Collection(q.Collection); ok && coll.Options.Separator == "" && env.IsRepeatable(q.Collection) {
-		env.HashPartitions = int(v.Partitions())
-	}
 	p, err := pipeline.Parse(q.Pipeline, env, q.Collection)
 	switch {
 	case err != nil:
@@ -241,6 +238,8 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 		store.Reversed = q.Collection
 	}
 	env.Store, env.Index = viewStore{store, c}, e.indexNamed
+	env.HashPartitions = c.hashPartitions
+	env.HasRandomView = func() bool { return c.hasRandomView }
 	env.Rereads = func() { c.snapshot.Once, c.named = false, c.named+1 }
 	env.Collection = func(db, collection string) (_ string, err error) {
 		if name != nil {
@@ -256,6 +255,16 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 		return collection, c.note(ctx, collection)
 	}
 	return env
+}
+
+// hashPartitions implements pipeline.Env.HashPartitions. A transaction can write between two requests.
+func (c *Cursor) hashPartitions(collection string) int {
+	v := c.session.e.Opts.Placement.View()
+	coll, ok := v.Collection(collection)
+	if !ok || coll.Options.Separator != "" || c.snapshot.InTransaction || c.views[collection] != nil {
+		return 0
+	}
+	return int(v.Partitions())
 }
 
 // indexNamed implements pipeline.Env.Index.

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 
@@ -14,19 +15,20 @@ import (
 
 type countingReader struct {
 	pipeline.Reader
-	examined uint64
+	cost api.Cost
 }
 
 func (r *countingReader) Find(ctx context.Context, req *api.FindRequest) (*api.FindPage, error) {
 	page, err := r.Reader.Find(ctx, req)
 	if page != nil {
-		r.examined += page.Cost.Docs
+		r.cost.Docs += page.Cost.Docs
+		r.cost.Keys += page.Cost.Keys
 	}
 	return page, err
 }
 
-// sampleOf returns the sorted field n of a pipeline's results, and how many documents the shards examined.
-func sampleOf(t *testing.T, s *Session, q *Query) (numbers []int64, examined uint64) {
+// sampleOf returns the sorted field n of a pipeline's results, and what the shards examined.
+func sampleOf(t *testing.T, s *Session, q *Query) (numbers []int64, cost api.Cost) {
 	t.Helper()
 	cur, err := s.Query(t.Context(), q)
 	if err != nil {
@@ -42,7 +44,7 @@ func sampleOf(t *testing.T, s *Session, q *Query) (numbers []int64, examined uin
 		}
 		if d == nil {
 			slices.Sort(numbers)
-			return numbers, counting.examined
+			return numbers, counting.cost
 		}
 		numbers = append(numbers, intField(d, "n"))
 	}
@@ -56,9 +58,9 @@ func TestSampleReadsSomePartitions(t *testing.T) {
 	tenths := make([]int, 10)
 	seen := map[int64]bool{}
 	for range 30 {
-		got, examined := sampleOf(t, s, pipelineOver(t, "c", `[{"$match":{}},{"$sample":{"size":200}}]`))
-		if len(slices.Compact(got)) != 200 || examined > documents/3 {
-			t.Fatalf("%d different documents, of %d that were examined", len(slices.Compact(got)), examined)
+		got, cost := sampleOf(t, s, pipelineOver(t, "c", `[{"$match":{}},{"$sample":{"size":200}}]`))
+		if len(slices.Compact(got)) != 200 || cost.Docs > documents/3 {
+			t.Fatalf("%d different documents, of %d that were examined", len(slices.Compact(got)), cost.Docs)
 		}
 		for _, n := range got {
 			tenths[n*10/documents]++
@@ -140,5 +142,38 @@ func TestSampleOfWholeCollection(t *testing.T) {
 	}
 	if got, _ := sampleOf(t, s, q); len(got) != 11 {
 		t.Errorf("in a transaction: %v", got)
+	}
+}
+
+// An index has the entries of all partitions, so it is no shortcut for a sample of the fields that it covers.
+func TestSampleOfCoveredFields(t *testing.T) {
+	c := NewFakeCluster(t, 1, 2)
+	loadJSON(t, c, "c", 6000, func(i int) string { return fmt.Sprintf(`{"n":%d,"text":"%0200d"}`, i, i) }, By("n"))
+	q := pipelineOver(t, "c", `[{"$sample":{"size":5}},{"$project":{"n":1}}]`)
+	if got, cost := sampleOf(t, nodeSession(c), q); len(got) != 5 || cost.Keys > 3000 {
+		t.Errorf("got %v from %d keys", got, cost.Keys)
+	}
+}
+
+// As in MongoDB, a random subpipeline runs again for each document.
+func TestRandomSubpipeline(t *testing.T) {
+	c := NewFakeCluster(t, 1, 2)
+	loadJSON(t, c, "users", 12, func(int) string { return `{}` })
+	loadJSON(t, c, "ads", 4000, func(i int) string { return fmt.Sprintf(`{"n":%d}`, i) })
+	s := nodeSession(c)
+	view := api.View{On: "ads", Pipeline: rawJSON(t, `[{"$sample":{"size":1}}]`)}
+	if _, e := s.Alter(t.Context(), &api.AlterRequest{Name: "one", Action: api.AlterCreateView, View: view}); e != nil {
+		t.Fatal(e)
+	}
+	for lookup, mostRead := range map[string]uint64{
+		`"from":"ads","pipeline":[{"$sample":{"size":1}}]`:                                     30_000,
+		`"from":"one","pipeline":[]`:                                                           30_000,
+		`"from":"ads","pipeline":[{"$match":{"$sampleRate":0.01}},{"$limit":1}]`:               math.MaxUint64,
+		`"from":"ads","pipeline":[{"$set":{"r":{"$rand":{}}}},{"$sort":{"r":1}},{"$limit":1}]`: math.MaxUint64,
+	} {
+		q := pipelineOver(t, "users", `[{"$lookup":{`+lookup+`,"as":"ad"}},{"$project":{"n":{"$first":"$ad.n"}}}]`)
+		if got, cost := sampleOf(t, s, q); len(got) != 12 || got[0] == got[11] || cost.Docs > mostRead {
+			t.Errorf("%s: got %v from %d documents", lookup, got, cost.Docs)
+		}
 	}
 }

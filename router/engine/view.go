@@ -211,6 +211,7 @@ func (c *Cursor) note(ctx context.Context, name string) error {
 		c.views = map[string]*openView{}
 	}
 	c.views[name] = open
+	c.hasRandomView = c.hasRandomView || pipeline.MayBeRandom(v.Pipeline)
 	return nil
 }
 

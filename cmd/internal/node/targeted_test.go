@@ -77,7 +77,7 @@ func TestMongoSearchMeta(t *testing.T) {
 			"o":{"type":"stringFacet"},"k":{"type":"token","normalizer":"lowercase"}}}}}]}`, `"ok":1.0`},
 		{`{"insert":"c","documents":[
 			{"t":"green tea","k":"loose","o":{"tags":["a","b","b"]},"n":[1,2]},{"t":"tea","o":[{"tags":"b"},{"tags":7}],"n":{"$numberDecimal":"10"}},
-			{"t":"black tea","k":["Loose","LOOSE","Bag"],"n":50,"at":{"$date":"2026-01-02T00:00:00Z"}},{"t":"coffee","o":{"tags":"c"}}]}`, `{"n":4,`},
+			{"t":"black tea","k":["Loose","LOOSE",["Bag"]],"n":50,"at":{"$date":"2026-01-02T00:00:00Z"}},{"t":"coffee","o":{"tags":"c"}}]}`, `{"n":4,`},
 	})
 	routertest.Until(t, "the index is ready", func() bool {
 		return strings.Contains(ask(`{"aggregate":"c","cursor":{},"pipeline":[{"$listSearchIndexes":{}}],"$db":"shop"}`), "READY")

@@ -279,7 +279,8 @@ func (f *findExecution) firstBatch(ctx context.Context) (Batch, error) {
 		}
 	}
 	batch, err := f.runPlan(ctx)
-	if err == nil && f.optimistic == nil && f.level != api.LevelStale && len(f.groups) == len(f.r.allParts(f.view)) {
+	readsAll := f.partitions == nil && len(f.groups) == len(f.r.allParts(f.view))
+	if err == nil && f.optimistic == nil && f.level != api.LevelStale && readsAll {
 		f.r.NoteClosed(f.from.time)
 	}
 	return batch, err

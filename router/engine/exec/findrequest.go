@@ -206,7 +206,9 @@ func (f *findExecution) allowedAccess() (scan.Access, *api.Error) {
 	if q.Hint == noIndex && q.RequireIndex {
 		return a, api.Refuse(api.CodeBadRequest, "%s: a query cannot both require an index and force a collection scan (omit the hint %s)", subj, noIndex)
 	}
-	if q.Hint == noIndex || q.Tail {
+	// An index has the entries of all partitions, so without a filter it is no shortcut for some of them.
+	scansPartitions := f.partitions != nil && f.query.Planned().All() && q.Hint == "" && !q.RequireIndex
+	if q.Hint == noIndex || q.Tail || scansPartitions {
 		return f.orderAccess(a), nil
 	}
 	a.Hint, a.RequireIndex, a.Pick = q.Hint, q.RequireIndex, f.r.Opts.AnyPlan

@@ -111,7 +111,8 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 		if err != nil && !(len(j.let) > 0 && errors.As(err, &of) && of.Code == api.CodeQueryFailed) {
 			return nil, err
 		}
-		if len(j.let) == 0 && !hasLocal {
+		isRandom := MayBeRandom(j.steps) || p.env.HasRandomView != nil && p.env.HasRandomView()
+		if len(j.let) == 0 && !hasLocal && !isRandom {
 			j.own = one
 		}
 		if one != nil && (one.ask.Meta || one.fused || one.start != nil) {

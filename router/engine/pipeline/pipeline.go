@@ -96,9 +96,11 @@ type Env struct {
 	Rereads func()
 	// IsRepeatable reports whether equal reads of a collection have equal results. It may be nil, and requires Rereads.
 	IsRepeatable func(collection string) bool
-	// HashPartitions is the number of partitions, if the Store can read some of those of the pipeline's own
-	// collection, and a hash of the whole ID assigns them. Otherwise it is 0. It requires Rereads.
-	HashPartitions int
+	// HashPartitions returns the number of partitions, if the Store can read some of those of a collection, and a
+	// hash of the whole ID assigns them. Otherwise it returns 0. It may be nil, and requires Rereads.
+	HashPartitions func(collection string) int
+	// HasRandomView reports whether a stage has named a view with random results. It may be nil.
+	HasRandomView func() bool
 
 	account *memory.Account // set by Parse
 }
@@ -118,6 +120,7 @@ type Pipeline struct {
 	group       *query.Grouping
 	lateLimit   int64 // see latelimit.go; 0: there is none
 	sampleInput int64 // how many documents a first $sample needs; 0: all
+	partitions  int   // from which it chooses
 
 	metaNames   []string // the $meta values that the documents have after the stages so far
 	hasMeta     bool     // documents may carry some from elsewhere than the store

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -70,11 +71,21 @@ func readSampleSize(spec doc.Raw) (int64, error) {
 	return int64(f), nil
 }
 
-// planSample sets sampleInput, if the stage samples the whole of the pipeline's own collection.
+// MayBeRandom reports whether two runs of some stages may have different results. A value that looks like such a
+// stage or operator counts too.
+func MayBeRandom(steps doc.Raw) bool {
+	return query.MayBeRandom(steps) || bytes.Contains(steps, []byte("$sample"))
+}
+
+// planSample sets sampleInput, if the stage samples a whole collection.
 func (p *parser) planSample(size int64) {
-	isFirst := p.depth == 0 && len(p.stages) == 0 && p.start == nil && p.pushed <= pushMatch
+	isFirst := p.collection != "" && len(p.stages) == 0 && p.start == nil && p.pushed <= pushMatch
 	isWhole := p.ask.Filter.Len() == 0 && p.ask.Rank == nil
-	if !isFirst || !isWhole || p.isHinted || p.env.HashPartitions == 0 {
+	if !isFirst || !isWhole || p.isHinted || p.env.HashPartitions == nil {
+		return
+	}
+	p.partitions = p.env.HashPartitions(p.collection)
+	if p.partitions == 0 {
 		return
 	}
 	p.sampleInput = size + spareDocuments
@@ -96,7 +107,7 @@ type somePartitions struct {
 
 func (p *Pipeline) inSomePartitions(ask Ask) Source {
 	s := &somePartitions{Source: List(nil), wanted: p.sampleInput}
-	for _, n := range rand.Perm(p.env.HashPartitions) {
+	for _, n := range rand.Perm(p.partitions) {
 		s.unread = append(s.unread, placement.PartitionID(n))
 	}
 	s.find = func(partitions []placement.PartitionID) Source {

@@ -198,6 +198,21 @@ func (m *searchMeta) normalizers(env *Env) []func(string) string {
 	return all
 }
 
+// eachValue calls fn with a document's values. As in the index, an array at any depth stands for its elements.
+func (f *searchFacet) eachValue(d doc.Raw, fn func(doc.Raw)) {
+	var flatten func(v doc.Raw)
+	flatten = func(v doc.Raw) {
+		if v.Kind() != doc.KindArray {
+			fn(v)
+			return
+		}
+		for it := v.Iter(); it.Next(); {
+			flatten(it.Value())
+		}
+	}
+	f.values.Each(d, doc.Meta{}, func(_ []byte, v doc.Raw) { flatten(v) })
+}
+
 // bucketOf returns the ID of a value's bucket, or nil. normalize may be nil.
 func (f *searchFacet) bucketOf(v doc.Raw, normalize func(string) string) doc.Raw {
 	switch {
@@ -243,7 +258,7 @@ func (m *searchMeta) count(ctx context.Context, env *Env, from Source) (doc.Raw,
 			normalizers = m.normalizers(env)
 		}
 		for i, f := range m.facets {
-			f.values.Each(d, doc.Meta{}, func(_ []byte, v doc.Raw) {
+			f.eachValue(d, func(v doc.Raw) {
 				id := f.bucketOf(v, normalizers[i])
 				b, known := counts[i][string(id)]
 				if id != nil && b.last != n {
