@@ -17,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/definition"
 	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
@@ -97,7 +98,7 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, d *api.Descr
 			}
 		}
 	}
-	unique, err := uniqueFieldIndexes(o.Unique, defined)
+	unique, err := uniqueFieldIndexes(o.Unique, defined, definition.PolicyBody(d, api.PolicyCollation))
 	if err != nil {
 		return err
 	}
@@ -115,6 +116,9 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, d *api.Descr
 		default:
 			file.Policies = append(file.Policies, filePolicy{p.Kind, string(display.JSON(doc.Raw(p.Body)))})
 		}
+	}
+	if e.Format == FormatBSON && d.Policy(api.PolicyTimeSeries) != nil {
+		e.report("%s: warning: mongorestore restores this time series as an ordinary collection", collection)
 	}
 	name := metadataPath(path)
 	if strings.HasSuffix(path, ".gz") {

@@ -90,8 +90,9 @@ func (n nativeIndex) create(ctx context.Context, coll *client.Collection) (err e
 }
 
 // uniqueFieldIndexes returns the definition of the _id index and of a sparse unique index for each unique field.
-// Their names avoid those of the other indexes.
-func uniqueFieldIndexes(unique []client.Unique, others []doc.Raw) (indexes []doc.Raw, err error) {
+// Their names avoid those of the other indexes. collation is the collection's default, or nil. MongoDB requires it of
+// the _id index. Unique fields compare bytes, as mongorestore assumes of an index without a collation.
+func uniqueFieldIndexes(unique []client.Unique, others []doc.Raw, collation doc.Raw) (indexes []doc.Raw, err error) {
 	all := []doc.Ordered{{{Name: "v", Value: 2}, {Name: "key", Value: client.D{doc.FieldID: 1}}, {Name: "name", Value: "_id_"}}}
 	for _, u := range unique {
 		var key doc.Ordered
@@ -114,6 +115,7 @@ func uniqueFieldIndexes(unique []client.Unique, others []doc.Raw) (indexes []doc
 		}
 		indexes = append(indexes, raw)
 	}
+	indexes[0] = catalog.WithOption(indexes[0], "collation", collation)
 	return indexes, nil
 }
 
