@@ -115,6 +115,7 @@ type pullProgress struct {
 	Adopts     bool                   `json:"adopts,omitempty"`     // this cluster's collections equal the source's at Position
 	Staged     placement.CollectionID `json:"staged,omitempty"`     // the copy that Position.Cursor continues
 	PromotedAt uint64                 `json:"promotedAt,omitempty"` // later writes of this cluster are its own
+	Backlog    bool                   `json:"backlog,omitempty"`    // the source has changes after Applied
 }
 
 // peerRecord is how far a link has got, as its source knows it.

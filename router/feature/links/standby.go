@@ -171,6 +171,7 @@ func (f *standby) receive(ctx context.Context, reply *api.PullReply) error {
 	return f.apply(ctx, commits, func(s *pullProgress) {
 		s.Position.Time, s.Has = reply.Position.Time, max(s.Has, reply.Through)
 		s.Applied = s.Has
+		s.Backlog = reply.More
 		s.Resyncing, s.Warnings = false, cleanWarnings(slices.Clone(f.omitted))
 		s.LagMillis = reply.LagMillis + uint64(time.Since(received).Milliseconds())
 	})

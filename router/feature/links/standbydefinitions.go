@@ -37,6 +37,7 @@ func (f *standby) followCatalog(ctx context.Context, reply *api.PullReply) error
 	views := slices.DeleteFunc(want.Descriptors, func(d api.Descriptor) bool { return !isView(d) })
 	f.omitted = want.Warnings
 	for _, step := range []func() error{
+		func() error { return f.noteBacklog(ctx) },
 		func() error { return f.awaitCatalog(ctx) },
 		func() error { return f.findCopies(ctx, collections, reply.Created) },
 		func() error { return f.define(ctx, collections, true) },
@@ -58,6 +59,14 @@ func (f *standby) followCatalog(ctx context.Context, reply *api.PullReply) error
 		f.omitted, f.rebuildAt = append(f.omitted, failed...), time.Now().Add(rebuildAfter)
 	}
 	return nil
+}
+
+// noteBacklog makes the reported lag grow until the next page of changes is applied.
+func (f *standby) noteBacklog(ctx context.Context) error {
+	if f.stored.Backlog {
+		return nil
+	}
+	return f.store(ctx, func(s *pullProgress) { s.Backlog = true })
 }
 
 func (f *standby) mirror(ctx context.Context, change *placement.Mirror) (*placement.Result, error) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -116,5 +117,35 @@ func TestConversionAtTheLimitOfIndexes(t *testing.T) {
 		spare.catchUp(main)
 		spare.do(api.LinksRequest{Action: api.LinksPromote})
 		spare.fails(spare.transact(`items/b {"key":1}`), api.CodeDuplicateValue, "key")
+	})
+}
+
+func TestLagGrowsWhileAStandbyBuildsIndexes(t *testing.T) {
+	inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
+		main, spare := c[0], c[1]
+		main.write(`items/a {"key":1}`)
+		spare.pullFrom(main, everything)
+		spare.catchUp(main)
+		spare.slow.Store(true)
+		for i, field := range []string{"key", "b", "c", "d", "e", "f"} {
+			spec := routertest.By(field)
+			spec.Name, spec.Unique = field, i == 0
+			main.alterIndex(api.AlterCreateIndex, api.IndexInfo{Spec: spec})
+		}
+		main.write(`items/b {"key":2}`)
+		written := time.Now()
+		spare.await("the write has arrived", func() bool {
+			age := time.Since(written)
+			lag := time.Duration(spare.status(main).LagMillis) * time.Millisecond
+			hasArrived := len(spare.bodies("items")) == 2
+			if !hasArrived && lag < age-time.Second {
+				t.Fatalf("the lag is %v, and the standby lacks a write from %v ago", lag, age)
+			}
+			return hasArrived
+		})
+		if waited := time.Since(written); waited < 3*time.Second {
+			t.Errorf("the builds have delayed the write by only %v", waited)
+		}
+		spare.await("the lag has ended", func() bool { return spare.status(main).LagMillis == 0 })
 	})
 }

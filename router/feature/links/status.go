@@ -85,6 +85,11 @@ func (s *Service) describeLink(ctx context.Context, link *placement.Link, p pull
 	if silence := elapsed(max(p.Contact, link.ID.Time), s.now()); info.State != api.LinkStreaming || silence > 2*maxWait {
 		info.LagMillis += uint64(silence.Milliseconds())
 	}
+	// A standby stores no progress while it waits for a change of its catalog, such as the build of an index.
+	if p.Backlog && p.Applied != 0 {
+		behind := elapsed(p.Applied, s.now())
+		info.LagMillis = max(info.LagMillis, uint64(behind.Milliseconds()))
+	}
 	if info.State == api.LinkPromoted {
 		info.Applied, info.LagMillis = p.Has, 0
 		returned, err := s.hasReturned(ctx, link, p)
