@@ -134,9 +134,23 @@ func indexSteps(c *Collection, want []api.IndexInfo, at uint64) (steps []operati
 		}
 	}
 	for _, x := range want {
-		steps = append(steps, &CreateIndex{Collection: c.Name, Spec: x.Spec, Time: at, Definition: x.Definition, Unbuilt: x.Unbuilt})
+		create := &CreateIndex{Collection: c.Name, Spec: x.Spec, Time: at, Definition: x.Definition, Unbuilt: x.Unbuilt}
+		create.Replace = isRedefined(c, &x)
+		steps = append(steps, create)
 	}
 	return steps
+}
+
+// isRedefined reports whether an index stays, and gets another MongoDB definition, as when prepareUnique becomes
+// unique.
+func isRedefined(c *Collection, want *api.IndexInfo) bool {
+	have, ok := c.Index(want.Spec.Name)
+	if !ok || want.Spec.IsSearch() || len(have.Definition) == 0 || len(want.Definition) == 0 {
+		return false
+	}
+	info := api.IndexInfo{Spec: have.Spec, Failed: have.Failed}
+	stays := isAdjustable(&info, want) && have.Spec.Global == want.Spec.Global
+	return stays && !bytes.Equal(have.Definition, want.Definition)
 }
 
 // isAdjustable reports whether an index can become another one without a build.

@@ -1,7 +1,6 @@
 package links
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/definition"
 )
 
@@ -113,11 +111,7 @@ func (f *standby) define(ctx context.Context, want []api.Descriptor, staged bool
 		if definition.Equal(&have, &d) && len(now.Indexes) == len(d.Indexes) {
 			continue
 		}
-		_, err := f.mirror(ctx, &placement.Mirror{Define: withRebuilds(&c, d)})
-		if router.CodeOf(err) == api.CodeBadIndex { // a rebuild needs room for one more index
-			_, err = f.mirror(ctx, &placement.Mirror{Define: &d})
-		}
-		if err != nil {
+		if _, err := f.mirror(ctx, &placement.Mirror{Define: &d}); err != nil {
 			return fmt.Errorf("the definition of %s: %w", source, err)
 		}
 	}
@@ -131,25 +125,6 @@ func (f *standby) define(ctx context.Context, want []api.Descriptor, staged bool
 		}
 	}
 	return f.awaitCatalog(ctx)
-}
-
-// withRebuilds returns want with a placeholder before each index whose MongoDB definition has changed, as when
-// prepareUnique becomes unique. Mirror keeps the definition of an index whose specification is unchanged. The
-// placeholder, an unbuilt index of the same name, makes it drop the index and create it again. That is one
-// command, so a promotion cannot find a unique index missing.
-func withRebuilds(c *placement.Collection, want api.Descriptor) *api.Descriptor {
-	var placeholders []api.IndexInfo
-	for _, x := range want.Indexes {
-		have, exists := c.Index(x.Spec.Name)
-		if !exists || x.Unbuilt || len(have.Definition) == 0 || len(x.Definition) == 0 {
-			continue
-		}
-		if !bytes.Equal(have.Definition, x.Definition) {
-			placeholders = append(placeholders, catalog.Unbuilt(x))
-		}
-	}
-	want.Indexes = slices.Concat(placeholders, want.Indexes)
-	return &want
 }
 
 // newNames gives each copy the name of its original, and drops all other collections.

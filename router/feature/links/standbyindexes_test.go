@@ -100,7 +100,7 @@ func TestEveryChangeOfAnIndexIsReplicated(t *testing.T) {
 	})
 }
 
-// A standby that has no room to rebuild an index keeps the constraint, and continues.
+// The conversion needs no room for another index.
 func TestConversionAtTheLimitOfIndexes(t *testing.T) {
 	inWorld(t, "main spare", func(t *testing.T, _ *world, c ...*cluster) {
 		main, spare := c[0], c[1]
@@ -115,6 +115,9 @@ func TestConversionAtTheLimitOfIndexes(t *testing.T) {
 		spare.catchUp(main)
 		main.convertIndex(main.indexes()[0], true, false)
 		spare.catchUp(main)
+		if got, want := doc.Raw(spare.indexes()[0].Definition), main.indexes()[0].Definition; !got.Equal(want) {
+			t.Errorf("the standby has the definition %s", got.JSON())
+		}
 		spare.do(api.LinksRequest{Action: api.LinksPromote})
 		spare.fails(spare.transact(`items/b {"key":1}`), api.CodeDuplicateValue, "key")
 	})
