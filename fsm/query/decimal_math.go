@@ -51,9 +51,13 @@ var wide = apd.Context{Precision: 45, MaxExponent: apd.MaxExponent, MinExponent:
 
 func decimalPower(a, b number) *apd.Decimal {
 	base, exponent := a.decimal(), b.decimal()
+	one := apd.New(1, 0)
+	if exponent.IsZero() || base.Form == apd.Finite && base.Cmp(one) == 0 { // as in IEEE 754, even with NaN
+		return one
+	}
 	z := new(apd.Decimal)
 	if exponent.Form == apd.Infinite && base.Form != apd.NaN { // the library takes that exponent for 0
-		side := z.Abs(base).Cmp(apd.New(1, 0))
+		side := z.Abs(base).Cmp(one)
 		return floatDecimal(math.Pow(float64(1+side), b.float()), 1)
 	}
 	_, err := decimals.Pow(z, base, exponent)
