@@ -291,7 +291,8 @@ func (o *partialGroups) Next(ctx context.Context, out *Batch) error {
 		to := end // a lookup by IDs is small
 		if f.ids == nil {
 			to = min(next+step, end)
-			f.groups = onlyPartitions(groups, func(p placement.PartitionID) bool { return uint64(p) >= next && uint64(p) < to })
+			inBatch := func(p placement.PartitionID) bool { return uint64(p) >= next && uint64(p) < to }
+			f.groups = onlyPartitions(groups, inBatch)
 		}
 		before := all
 		err := f.gather(ctx, scan.Request{Query: f.query, Sink: sink}, &all)

@@ -41,8 +41,9 @@ func (s *scanExecution) includes(p placement.PartitionID) bool {
 
 // onlyPartitions restricts parts to the partitions that keep accepts.
 func onlyPartitions(parts []part, keep func(placement.PartitionID) bool) (out []part) {
+	omit := func(p placement.PartitionID) bool { return !keep(p) }
 	for _, p := range parts {
-		p.partitions = slices.DeleteFunc(slices.Clone(p.partitions), func(p placement.PartitionID) bool { return !keep(p) })
+		p.partitions = slices.DeleteFunc(slices.Clone(p.partitions), omit)
 		if len(p.partitions) > 0 {
 			out = append(out, p)
 		}
