@@ -18,7 +18,7 @@ import (
 func (a *app) accessCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "access", Category: "Start",
+			Name:  "access",
 			Usage: "explain and test permissions and policies",
 			Description: `Explains and tests permissions and access policies.
 
@@ -53,7 +53,7 @@ Examples:
 			}, a.accessTestCommand()},
 		},
 		{
-			Name: "provider", Category: "Start",
+			Name:  "provider",
 			Usage: "manage OpenID Connect (OIDC) identity providers",
 			Description: `Users of an OpenID Connect provider authenticate with its tokens: the CLI with
 IDB_TOKEN_FILE, programs with token_file in the address, HTTP requests with

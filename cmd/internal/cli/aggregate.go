@@ -17,7 +17,7 @@ import (
 
 func (a *app) aggregateCommand() *cli.Command {
 	return &cli.Command{
-		Name: "aggregate", Category: documents, ArgsUsage: "COLLECTION PIPELINE",
+		Name: "aggregate", ArgsUsage: "COLLECTION PIPELINE",
 		Usage: "run an aggregation pipeline",
 		Description: `Runs a MongoDB aggregation pipeline on a collection and prints the results. The
 pipeline is a JSON array of stages (see docs/aggregation.md):

@@ -100,7 +100,7 @@ func (a *app) run(ctx context.Context) error {
 	}
 	l, err := arrange(tree, a.Args)
 	if err != nil {
-		return err
+		return suggestBackupRestore(l, err)
 	}
 	switch {
 	case l.help || len(l.path) == 0 && len(a.Args) == 0:
@@ -109,7 +109,7 @@ func (a *app) run(ctx context.Context) error {
 		return exit.Usagef("%s: missing subcommand (see %s --help)", l.name(), l.name())
 	}
 	if err := checkWords(l); err != nil {
-		return err
+		return suggestBackupRestore(l, err)
 	}
 	return root.RunContext(ctx, l.argv())
 }
@@ -168,16 +168,18 @@ standard error. Run idb COMMAND --help for details and examples.`,
 			a.otherCommands(),
 		),
 	}
-	var prepare func(cmds []*cli.Command)
-	prepare = func(cmds []*cli.Command) {
-		for _, c := range cmds {
-			c.HideHelp = true
-			c.OnUsageError = usageError
-			prepare(c.Subcommands)
-		}
-	}
-	prepare(root.Commands)
+	prepareCommands("idb", root.Commands)
 	return root
+}
+
+// prepareCommands sets what all commands below the command parent have in common.
+func prepareCommands(parent string, cmds []*cli.Command) {
+	for _, c := range cmds {
+		c.HideHelp = true
+		c.OnUsageError = usageError
+		c.Aliases = aliases(parent, c.Name)
+		prepareCommands(parent+" "+c.Name, c.Subcommands)
+	}
 }
 
 // usageError words what urfave/cli found: with flags and words checked before,
@@ -228,7 +230,7 @@ func checkWords(l line) error {
 		if !optional {
 			least++
 			if least > len(l.words) && missing == "" {
-				missing = strings.TrimSuffix(w, "...")
+				missing = strings.TrimRight(w, ",.")
 			}
 		}
 		most++
@@ -451,7 +453,7 @@ func (a *app) otherCommands() []*cli.Command {
 		a.completionCommand(),
 		a.shellCommand(),
 		{
-			Name: "version", Category: "Other",
+			Name:  "version",
 			Usage: "print the version",
 			Description: `Prints the version of idb, the commit it was built from, the platform and the Go
 version.

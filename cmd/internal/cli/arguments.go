@@ -167,7 +167,11 @@ func unknownCommand(l line) error {
 			names = append(names, c.Name)
 		}
 	}
-	if best := display.Nearest(l.words[0], names); best != "" {
+	best := display.Nearest(l.words[0], names)
+	if command, ok := suggestions[l.words[0]]; ok && len(l.path) == 0 {
+		best = command
+	}
+	if best != "" {
 		return exit.Usagef("%s: unknown command %q, did you mean %s %s? (see %s --help)", l.name(), l.words[0], l.name(), best, l.name())
 	}
 	return exit.Usagef("%s: unknown command %q (see %s --help)", l.name(), l.words[0], l.name())

@@ -13,15 +13,11 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
-const (
-	assistants = "AI assistants"
-
-	maxAssistantResults = 100_000
-)
+const maxAssistantResults = 100_000
 
 func (a *app) askCommand() *cli.Command {
 	return &cli.Command{
-		Name: "ask", Category: assistants, ArgsUsage: "QUESTION...",
+		Name: "ask", ArgsUsage: "QUESTION...",
 		Usage: "answer a question with a pipeline that a language model writes",
 		Description: `Sends the question and the names and types of the collections' fields to the
 OpenAI-compatible endpoint in --ask-url. Validates the model's pipeline, shows it with its

@@ -24,7 +24,7 @@ import (
 
 func (a *app) auditCommands() []*cli.Command {
 	return []*cli.Command{{
-		Name: "audit", Category: proof,
+		Name:  "audit",
 		Usage: "read, configure and verify the audit log",
 		Description: `The audit log records logins, denied requests, and changes to users, roles, nodes,
 settings, collections and indexes. idb audit on adds the writes and reads of a

@@ -20,7 +20,7 @@ import (
 
 func (a *app) backupCommands() []*cli.Command {
 	return []*cli.Command{{
-		Name: "backup", Category: "Collections",
+		Name:  "backup",
 		Usage: "back up the cluster, and restore it to any point in time",
 		Description: `Backups of a cluster are kept in a folder. The first one is a full backup; later ones
 are incremental and contain the changes. Together they allow a point-in-time restore

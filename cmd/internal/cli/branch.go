@@ -129,7 +129,7 @@ func (a *app) collectionRevert(c *cli.Context) (err error) {
 
 func (a *app) branchCommand() *cli.Command {
 	return &cli.Command{
-		Name: "branch", Category: "Collections",
+		Name:  "branch",
 		Usage: "create, list and drop writable copies of collections",
 		Description: `A branch is a database that begins as a copy of collections at one timestamp. In the
 branch trial, the collection users or shop.users is trial.users. There is no merge.

@@ -31,7 +31,7 @@ func (a *app) certCommands() []*cli.Command {
 		)
 	}
 	return []*cli.Command{{
-		Name: "cert", Category: "Start",
+		Name:  "cert",
 		Usage: "create and revoke TLS certificates",
 		Description: `Creates the TLS certificates of a cluster: a certificate authority (CA), and node and
 client certificates signed by it. You can use your own CA instead, if each node's

@@ -22,15 +22,13 @@ import (
 
 const checkPatience = time.Minute
 
-const proof = "Proof"
-
 func (a *app) proofCommands() []*cli.Command {
 	return []*cli.Command{a.verifyCommand(), a.checkCommand(), a.doctorCommand(), a.insightsCommand(), a.reportCommand()}
 }
 
 func (a *app) checkCommand() *cli.Command {
 	return &cli.Command{
-		Name: "check", Category: proof,
+		Name:  "check",
 		Usage: "check that replicas and indexes are consistent",
 		Description: `Compares the replicas of every shard group row by row at the same log index, and
 reports the first differences by group, partition, collection, document and replica.

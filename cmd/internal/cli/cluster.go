@@ -32,7 +32,7 @@ const (
 
 func (a *app) clusterCommands() []*cli.Command {
 	return []*cli.Command{{
-		Name: "cluster", Category: "Start",
+		Name:  "cluster",
 		Usage: "initialize, inspect and scale a cluster",
 		Description: `Examples:
   idb cluster init --nodes h1:7400,h2:7400,h3:7400

@@ -21,7 +21,7 @@ import (
 
 func (a *app) collectionCommands() []*cli.Command {
 	return []*cli.Command{{
-		Name: "collection", Category: "Collections",
+		Name:  "collection",
 		Usage: "create, alter, list, rename and drop collections",
 		Description: `The first write to a collection, or its first index, creates it with default
 options. Create it explicitly to set other options.

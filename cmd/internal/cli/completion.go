@@ -142,7 +142,7 @@ var flagValues = map[string][]string{
 
 func (a *app) completionCommand() *cli.Command {
 	return &cli.Command{
-		Name: "completion", Category: "Other", ArgsUsage: "SHELL",
+		Name: "completion", ArgsUsage: "SHELL",
 		Usage: "print a completion script for bash, zsh or fish",
 		Description: `Prints a script that completes commands, flags and collection names. Collection
 names come from the cluster given by --addr or IDB_ADDR.

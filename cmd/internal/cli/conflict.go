@@ -15,7 +15,7 @@ import (
 
 func (a *app) conflictCommand() *cli.Command {
 	return &cli.Command{
-		Name: "conflict", Category: documents,
+		Name:  "conflict",
 		Usage: "list, show and resolve conflicts between linked clusters",
 		Description: `When linked clusters write one value concurrently, all keep the same winner. The value
 that lost is stored as a conflict until you resolve it. See docs/links.md.

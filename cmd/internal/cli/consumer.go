@@ -16,7 +16,7 @@ import (
 
 func (a *app) consumerCommand() *cli.Command {
 	return &cli.Command{
-		Name: "consumer", Category: documents,
+		Name:  "consumer",
 		Usage: "create, read, list and drop consumer groups",
 		Description: `The workers of a consumer group share the changes of a collection, and the cluster stores
 their position. See docs/cdc.md.

@@ -23,7 +23,7 @@ import (
 
 func (a *app) debugCommand() *cli.Command {
 	return &cli.Command{
-		Name: "debug", Category: operating,
+		Name:  "debug",
 		Usage: "collect diagnostics",
 		Description: `Collects diagnostics for troubleshooting or for a bug report.
 

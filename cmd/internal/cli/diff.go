@@ -17,7 +17,7 @@ import (
 
 func (a *app) diffCommand() *cli.Command {
 	return &cli.Command{
-		Name: "diff", ArgsUsage: "FROM [TO]", Category: "Collections",
+		Name: "diff", ArgsUsage: "FROM [TO]",
 		Usage: "compare two points in time, two collections or two branches",
 		Description: `Prints the options, indexes, schemas and documents that were added (+), removed (-) or
 changed (~), with the fields that differ. FROM and TO are collections, or with --branches,

@@ -24,7 +24,7 @@ import (
 
 func (a *app) doctorCommand() *cli.Command {
 	return &cli.Command{
-		Name: "doctor", Category: proof,
+		Name:  "doctor",
 		Usage: "find configuration and security problems, and suggest fixes",
 		Description: `Inspects a running cluster for problems reported by its nodes, unauthenticated or
 unencrypted ports, files readable by other users, certificates that expire soon,

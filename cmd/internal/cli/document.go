@@ -23,8 +23,6 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
-const documents = "Documents"
-
 func (a *app) documentCommands() []*cli.Command {
 	ifVersion := &cli.Uint64Flag{Name: "if-version", Usage: "`N`: write only if the document is at this version"}
 	returned := &cli.BoolFlag{Name: "return", Usage: "print the full document after the write"}
@@ -36,7 +34,7 @@ func (a *app) documentCommands() []*cli.Command {
 	noBody := &cli.BoolFlag{Name: "no-body", Usage: "print IDs, versions and timestamps only"}
 	return []*cli.Command{
 		{
-			Name: "put", Category: documents, ArgsUsage: "COLLECTION [ID] [DOCUMENT]",
+			Name: "put", ArgsUsage: "COLLECTION [ID] [DOCUMENT]",
 			Usage: "create or replace a document",
 			Description: `Writes a JSON document and prints its ID and version. The document comes from the
 last argument, --file or standard input. Its ID comes from the ID argument or the
@@ -61,7 +59,7 @@ Examples:
 			Action: a.put,
 		},
 		{
-			Name: "get", Category: documents, ArgsUsage: "COLLECTION ID...",
+			Name: "get", ArgsUsage: "COLLECTION ID...",
 			Usage: "read documents by ID",
 			Description: `Prints the documents, one per line, in the order of the arguments. Missing documents
 are reported on standard error, and the exit code is 4.
@@ -77,7 +75,7 @@ Examples:
 			Action: a.get,
 		},
 		{
-			Name: "update", Category: documents, ArgsUsage: "COLLECTION [ID] [OPERATORS]",
+			Name: "update", ArgsUsage: "COLLECTION [ID] [OPERATORS]",
 			Usage: "update one document, or all documents that match a filter",
 			Description: `Applies update operators to a document and prints its new version. The operators are
 JSON and come from the last argument, --file or standard input:
@@ -105,7 +103,7 @@ Examples:
 			Action: a.update,
 		},
 		{
-			Name: "delete", Category: documents, ArgsUsage: "COLLECTION [ID...]",
+			Name: "delete", ArgsUsage: "COLLECTION [ID...]",
 			Usage: "delete documents",
 			Description: `Deletes documents by ID. If one does not exist, the others are still deleted and the
 exit code is 4. Earlier versions remain readable for the retention period. With
@@ -120,7 +118,7 @@ Examples:
 			Action: a.delete,
 		},
 		{
-			Name: "restore", Category: documents, ArgsUsage: "COLLECTION ID VERSION",
+			Name: "restore", ArgsUsage: "COLLECTION ID VERSION",
 			Usage: "restore an earlier version of a document",
 			Description: `Writes an earlier version of a document as its new current version. This also
 recovers a deleted document. To restore a backup, see idb backup restore.
@@ -132,7 +130,7 @@ Examples:
 			Action: a.restore,
 		},
 		{
-			Name: "history", Category: documents, ArgsUsage: "COLLECTION ID",
+			Name: "history", ArgsUsage: "COLLECTION ID",
 			Usage: "list the versions of a document, newest first",
 			Description: `Prints the retained versions of a document, newest first, one per line. A deletion
 appears as a version with "_deleted":true.
@@ -144,7 +142,7 @@ Examples:
 			Action: a.history,
 		},
 		{
-			Name: "scan", Category: documents, ArgsUsage: "COLLECTION",
+			Name: "scan", ArgsUsage: "COLLECTION",
 			Usage: "print documents in ID order",
 			Description: `Prints documents in ID order from a consistent snapshot. If --limit ends the scan
 early, a cursor is printed on standard error. Pass it to --cursor to continue from
@@ -165,7 +163,7 @@ Examples:
 			Action: a.scan,
 		},
 		{
-			Name: "count", Category: documents, ArgsUsage: "COLLECTION [FILTER]",
+			Name: "count", ArgsUsage: "COLLECTION [FILTER]",
 			Usage: "count documents",
 			Description: `Prints the number of documents. The total for a collection is stored, so reading it
 needs no scan. With --prefix or a filter (see idb find), the matching documents are

@@ -16,7 +16,7 @@ import (
 
 func (a *app) encryptionCommand() *cli.Command {
 	return &cli.Command{
-		Name: "encryption", Category: operating,
+		Name:  "encryption",
 		Usage: "show and rotate the keys that encrypt the nodes' files",
 		Description: `A node encrypts its files if it is started with --encryption-key-file or
 --encryption-key-command. See docs/encryption.md.

@@ -16,7 +16,7 @@ import (
 
 func (a *app) exportCommand() *cli.Command {
 	return &cli.Command{
-		Name: "export", Category: "Collections", ArgsUsage: "[COLLECTION...]",
+		Name: "export", ArgsUsage: "[COLLECTION...]",
 		UsageText: "idb export COLLECTION [flags]\nidb export --folder FOLDER [COLLECTION...] [flags]",
 		Usage:     "export collections as JSON, CSV, BSON or Parquet",
 		Description: `Writes a consistent snapshot of a collection, in its order, to standard output or

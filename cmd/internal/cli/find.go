@@ -21,7 +21,7 @@ func (a *app) queryCommands() []*cli.Command {
 	cost, collation := costFlag(), collationFlag()
 	return []*cli.Command{
 		{
-			Name: "find", Category: documents, ArgsUsage: "COLLECTION [FILTER]",
+			Name: "find", ArgsUsage: "COLLECTION [FILTER]",
 			Usage: "query documents with a filter",
 			Description: `Prints the documents that match a JSON filter, from a consistent snapshot. Filters
 use MongoDB's query language (see docs/query.md):
@@ -66,7 +66,7 @@ Examples:
 		a.searchCommand(),
 		a.queryTop(),
 		{
-			Name: "distinct", Category: documents, ArgsUsage: "COLLECTION FIELD [FILTER]",
+			Name: "distinct", ArgsUsage: "COLLECTION FIELD [FILTER]",
 			Usage: "print the distinct values of a field",
 			Description: `Prints the distinct values of a field among the documents that match a filter, as
 sorted JSON, one per line. Each element of an array counts as a value.

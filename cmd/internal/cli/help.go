@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -31,10 +30,17 @@ func writeHelp(w io.Writer, l line) error {
 		}
 		fmt.Fprintf(&b, "  %s\n", s)
 	}
+	if len(l.cmd.Aliases) > 0 {
+		fmt.Fprintf(&b, "\nAliases: %s\n", strings.Join(l.cmd.Aliases, ", "))
+	}
 	if l.cmd.Description != "" {
 		fmt.Fprintf(&b, "\n%s\n", l.cmd.Description)
 	}
-	writeCommands(&b, l.cmd.Subcommands)
+	if len(l.path) == 0 {
+		writeOverview(&b, l.cmd)
+	} else {
+		writeCommands(&b, l.cmd.Subcommands)
+	}
 	if len(l.cmd.Flags) > 0 {
 		b.WriteString("\nFlags:\n")
 		var rows [][2]string
@@ -55,23 +61,17 @@ func writeHelp(w io.Writer, l line) error {
 	return err
 }
 
-// writeCommands lists commands under their categories, in the tree's order.
+// writeCommands lists a command's subcommands, if it has any.
 func writeCommands(b *strings.Builder, cmds []*cli.Command) {
-	var order []string
-	rows := map[string][][2]string{}
+	var rows [][2]string
 	for _, c := range cmds {
-		if c.Hidden {
-			continue
+		if !c.Hidden {
+			rows = append(rows, [2]string{c.Name, c.Usage})
 		}
-		if _, ok := rows[c.Category]; !ok {
-			order = append(order, c.Category)
-		}
-		rows[c.Category] = append(rows[c.Category], [2]string{c.Name, c.Usage})
 	}
-	for _, category := range order {
-		title := cmp.Or(category, "Commands")
-		fmt.Fprintf(b, "\n%s:\n", title)
-		writeRows(b, rows[category])
+	if len(rows) > 0 {
+		b.WriteString("\nCommands:\n")
+		writeRows(b, rows)
 	}
 }
 

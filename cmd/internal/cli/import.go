@@ -22,7 +22,7 @@ import (
 
 func (a *app) importCommand() *cli.Command {
 	return &cli.Command{
-		Name: "import", Category: "Collections", ArgsUsage: "[COLLECTION] [FILE...]",
+		Name: "import", ArgsUsage: "[COLLECTION] [FILE...]",
 		UsageText: "idb import COLLECTION FILE... [flags]\nidb import --folder FOLDER [COLLECTION...] [flags]\nidb import --from mongodb://HOST:PORT/[DATABASE] [COLLECTION...] [flags]",
 		Usage:     "import files of documents, or migrate a running MongoDB deployment",
 		Description: `Reads each FILE (- is standard input) and inserts the documents that do not exist

@@ -18,7 +18,7 @@ import (
 
 func (a *app) indexCommands() []*cli.Command {
 	return []*cli.Command{{
-		Name: "index", Category: "Collections",
+		Name:  "index",
 		Usage: "create, list, hide and drop indexes",
 		Description: `An index lets a query find documents without a collection scan. docs/indexes.md
 explains which queries an index supports, and idb find --explain shows the plan that

@@ -14,7 +14,7 @@ import (
 
 func (a *app) insightsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "insights", Category: proof, ArgsUsage: "[COLLECTION]",
+		Name: "insights", ArgsUsage: "[COLLECTION]",
 		Usage: "find problems in the workload and the data, and suggest fixes",
 		Description: `Lists hot documents, conflicts, N+1 query patterns, deep paging, unbounded arrays,
 fields whose type has changed, unused collections, unusual request rates and latencies,

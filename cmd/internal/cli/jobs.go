@@ -17,7 +17,7 @@ import (
 
 func (a *app) jobCommands() []*cli.Command {
 	return []*cli.Command{{
-		Name: "job", Category: "Collections",
+		Name:  "job",
 		Usage: "list, await and cancel index builds, moves, reverts and other long work",
 		Description: `A job is long-running work of the cluster. docs/jobs.md lists the kinds.
 

@@ -15,7 +15,7 @@ import (
 
 func (a *app) keyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "key", Category: "Start",
+		Name:  "key",
 		Usage: "manage API keys",
 		Description: `An API key lets a program log in with the permissions of one role. HTTP requests send it as
 "Authorization: Bearer KEY", and the CLI reads it from IDB_TOKEN_FILE. Managing keys needs

@@ -40,7 +40,7 @@ func (a *app) linkCommand() *cli.Command {
 		return &cli.StringFlag{Name: side + "-key", Usage: "`FILE` with the key of --" + side + "-cert"}
 	}
 	return &cli.Command{
-		Name: "link", Category: documents,
+		Name:  "link",
 		Usage: "replicate between clusters; standby and switchover",
 		Description: `A link replicates collections asynchronously from a source cluster to a target. These
 commands run at the target. See docs/links.md and docs/disaster-recovery.md.

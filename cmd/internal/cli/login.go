@@ -23,7 +23,7 @@ import (
 func (a *app) loginCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "login", Category: "Start", ArgsUsage: "[PROVIDER]",
+			Name: "login", ArgsUsage: "[PROVIDER]",
 			Usage: "log in to a cluster with single sign-on",
 			Description: `Prints a URL and a code, and waits until you have confirmed the login in a browser (the
 OAuth device flow). PROVIDER is needed only if the cluster has several.
@@ -37,7 +37,7 @@ Examples:
 			Action: a.logIn,
 		},
 		{
-			Name: "logout", Category: "Start",
+			Name:  "logout",
 			Usage: "end the login of idb login",
 			Description: `Deletes the stored tokens for a cluster, and asks the provider to revoke the refresh token.
 

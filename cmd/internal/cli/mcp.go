@@ -23,7 +23,7 @@ const minTokenLength = 16
 
 func (a *app) mcpCommand() *cli.Command {
 	return &cli.Command{
-		Name: "mcp", Category: assistants,
+		Name:  "mcp",
 		Usage: "serve the Model Context Protocol to an AI assistant",
 		Description: `Gives an AI assistant tools for schemas, queries, query plans and insights,
 on standard input and output or over HTTP (see docs/assistants.md). The tools have the

@@ -37,7 +37,7 @@ func (a *app) migrateCommand() *cli.Command {
 			&cli.BoolFlag{Name: "finish", Usage: "also contract every expansion, as for a new database"})...)
 	}
 	return &cli.Command{
-		Name: "migrate", Category: "Collections",
+		Name:  "migrate",
 		Usage: "change documents, schemas and indexes with numbered migration files",
 		Description: `A migration is a numbered YAML or JSON file of steps. The cluster records which steps
 have run, and runs each once. docs/migrations.md describes the files.

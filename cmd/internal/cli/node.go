@@ -25,7 +25,7 @@ const shutdownPatience = 30 * time.Second
 func (a *app) nodeCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "node", Category: "Start",
+			Name:  "node",
 			Usage: "run one node of a cluster",
 			Description: `Runs a node until SIGTERM or Ctrl-C. It then transfers its leaderships and shuts
 down gracefully. Killing the process is also safe. A new node waits for idb cluster
@@ -44,7 +44,7 @@ Examples:
 			Action: a.node,
 		},
 		{
-			Name: "dev", Category: "Start",
+			Name:  "dev",
 			Usage: "run a development cluster in one process",
 			Description: `Runs an initialized cluster of one or three nodes in this process. Each node has its
 own directory, log and ports, and all features are available.

@@ -19,7 +19,7 @@ import (
 
 func (a *app) topCommand() *cli.Command {
 	return &cli.Command{
-		Name: "top", Category: operating,
+		Name:  "top",
 		Usage: "show live cluster activity and lock waits",
 		Description: `Shows the activity since the previous sample: request rates and latencies by type,
 and the most expensive queries. Below that, it lists running queries, replica and

@@ -6,11 +6,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-const extensions = "Plugins"
-
 func (a *app) pluginCommand() *cli.Command {
 	return &cli.Command{
-		Name: "plugin", Category: extensions,
+		Name:  "plugin",
 		Usage: "write, publish, install and call plugins",
 		Description: `A plugin is a WebAssembly module that adds functions, write hooks, triggers, stored
 procedures or merge functions to a cluster. See docs/plugins.md and docs/writing-plugins.md.

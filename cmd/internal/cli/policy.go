@@ -14,7 +14,7 @@ import (
 
 func (a *app) policyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "policy", Category: "Collections",
+		Name:  "policy",
 		Usage: "restrict roles to some documents and fields",
 		Description: `An access policy has row and field rules for the roles that use a collection. It narrows
 their permissions. idb access why explains it, and idb access test checks it.

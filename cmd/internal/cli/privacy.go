@@ -29,7 +29,7 @@ func personFlags(more ...cli.Flag) []cli.Flag {
 
 func (a *app) privacyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "privacy", Category: "Collections",
+		Name:  "privacy",
 		Usage: "export or erase one person's documents",
 		Description: `A document belongs to a person if one of the named fields equals one of the identifiers.
 An identifier is written like a document ID: ada@example.com, or :17 for a number.

@@ -21,7 +21,7 @@ import (
 
 func (a *app) recordCommand() *cli.Command {
 	return &cli.Command{
-		Name: "record", ArgsUsage: "FILE", Category: operating,
+		Name: "record", ArgsUsage: "FILE",
 		Usage: "record client requests and responses for replay",
 		Description: `Records the document requests of all clients, with their responses, until --for or
 --max is reached, or until Ctrl-C. idb replay runs the recording against another
@@ -95,7 +95,7 @@ func (a *app) record(c *cli.Context) error {
 
 func (a *app) replayCommand() *cli.Command {
 	return &cli.Command{
-		Name: "replay", ArgsUsage: "FILE", Category: operating,
+		Name: "replay", ArgsUsage: "FILE",
 		Usage: "replay recorded requests against another cluster and compare",
 		Description: `Sends the requests of a recording to a cluster in their original order, and compares
 responses and latencies. A replay modifies documents, so the recorded cluster is

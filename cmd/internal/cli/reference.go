@@ -18,7 +18,7 @@ import (
 
 func (a *app) referenceCommand() *cli.Command {
 	return &cli.Command{
-		Name: "reference", Category: "Collections",
+		Name:  "reference",
 		Usage: "keep references between collections intact",
 		Description: `A reference requires that each value of a field is null or the _id of an existing
 document. It is enforced in the transaction of every write.

@@ -21,7 +21,7 @@ const downloadTimeout = 2 * time.Minute
 
 func (a *app) registryCommand() *cli.Command {
 	return &cli.Command{
-		Name: "registry", Category: extensions,
+		Name:  "registry",
 		Usage: "use, host and mirror plugin registries",
 		Description: `A registry is a signed index with packages, as static files. Its LOCATION is a folder,
 s3://BUCKET/FOLDER, or for reading also an http or https URL. See docs/writing-plugins.md.

@@ -19,7 +19,7 @@ import (
 
 func (a *app) reportCommand() *cli.Command {
 	return &cli.Command{
-		Name: "report", Category: proof,
+		Name:  "report",
 		Usage: "write a compliance report for a period",
 		Description: `Writes evidence for an auditor as one HTML page or as JSON: who could access what, who
 did, permission changes, encryption, backups, erasures, and the proof that the audit log

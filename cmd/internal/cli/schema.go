@@ -25,7 +25,7 @@ func (a *app) schemaCommand() *cli.Command {
 		)...)
 	}
 	return &cli.Command{
-		Name: "schema", Category: "Collections",
+		Name:  "schema",
 		Usage: "validate the documents of a collection",
 		Description: `A schema says what the documents of a collection look like. Every write must
 satisfy it. It is a JSON Schema 2020-12, or a MongoDB validator.

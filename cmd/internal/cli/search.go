@@ -20,7 +20,7 @@ const searchResults = 10
 
 func (a *app) searchCommand() *cli.Command {
 	return &cli.Command{
-		Name: "search", Category: documents, ArgsUsage: "COLLECTION [QUERY]",
+		Name: "search", ArgsUsage: "COLLECTION [QUERY]",
 		Usage: "search documents by text or by vector",
 		Description: `Prints the documents that match a query best, each with its _score. The collection
 needs a search index or a text index (see docs/text-search.md). Without --index, the

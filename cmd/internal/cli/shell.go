@@ -26,7 +26,7 @@ import (
 
 func (a *app) shellCommand() *cli.Command {
 	return &cli.Command{
-		Name: "shell", Category: "Other",
+		Name:  "shell",
 		Usage: "start an interactive shell",
 		Description: `Runs idb commands interactively, without the "idb" prefix. JSON needs no shell
 quoting and can span lines. Field names need no quotes, strings can use single

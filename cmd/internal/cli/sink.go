@@ -27,7 +27,7 @@ func (a *app) sinkCommand() *cli.Command {
 		}
 	}
 	return &cli.Command{
-		Name: "sink", Category: documents,
+		Name:  "sink",
 		Usage: "deliver changes to a webhook, Kafka, a folder or a bucket",
 		Description: `A sink is a job of the cluster that delivers every change of a collection at least once,
 and those of each document in order. See docs/cdc.md.

@@ -15,7 +15,7 @@ import (
 
 func (a *app) starterCommand() *cli.Command {
 	return &cli.Command{
-		Name: "init", Category: "Start", ArgsUsage: "[DIR]",
+		Name: "init", ArgsUsage: "[DIR]",
 		Usage: "create a starter application",
 		Description: `Writes a shared list with logins, membership rules, live queries and search to DIR, or
 to the current directory. Choose Vite with React, Next.js or FastAPI. If a name that

@@ -15,7 +15,7 @@ import (
 
 func (a *app) streamCommand() *cli.Command {
 	return &cli.Command{
-		Name: "stream", Category: "Collections",
+		Name:  "stream",
 		Usage: "append to event streams and read them",
 		Description: `A stream collection holds append-only event streams. Events are numbered from 1 in each
 stream, and cannot be changed or deleted.

@@ -18,7 +18,7 @@ import (
 
 func (a *app) queryTop() *cli.Command {
 	return &cli.Command{
-		Name: "query", Category: documents,
+		Name:  "query",
 		Usage: "list and cancel running queries, and find slow ones",
 		Description: `Each node keeps statistics on the queries that it has served. idb find --explain
 shows the plan of a single query, and docs/indexes.md explains how an index can

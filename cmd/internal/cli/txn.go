@@ -18,8 +18,6 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-const transactions = "Transactions"
-
 func (a *app) txnList() *cli.Command {
 	return &cli.Command{
 		Name:  "list",

@@ -56,7 +56,7 @@ Examples:
 
 func (a *app) txnCommands() []*cli.Command {
 	return []*cli.Command{{
-		Name: "txn", Category: transactions,
+		Name:        "txn",
 		Usage:       "run a transaction, or list, show and abort active transactions",
 		UsageText:   "idb txn [flags] < SCRIPT\nidb txn list|show|abort",
 		Description: txnHelp,

@@ -18,7 +18,7 @@ import (
 
 func (a *app) upgradeCommand() *cli.Command {
 	return &cli.Command{
-		Name: "upgrade-check", ArgsUsage: "[DIR...]", Category: operating,
+		Name: "upgrade-check", ArgsUsage: "[DIR...]",
 		Usage: "check that this build can replace the running version",
 		Description: `Run this with the new binary before you stop a node. It checks that this build can
 open the data directories DIR and join the cluster, and reports any format change.

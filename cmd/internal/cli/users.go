@@ -22,7 +22,7 @@ func (a *app) userCommands() []*cli.Command {
 	password := &cli.StringFlag{Name: "password-file", Usage: "`FILE`: read the password from its first line; - is standard input", DefaultText: "prompt"}
 	return []*cli.Command{
 		{
-			Name: "user", Category: "Start",
+			Name:  "user",
 			Usage: "create, list and change users",
 			Description: `A cluster without users requires no authentication. Creating the first user turns
 authentication on, so that user must be able to manage users (the role admin).
@@ -86,7 +86,7 @@ Examples:
 			},
 		},
 		{
-			Name: "role", Category: "Start",
+			Name:  "role",
 			Usage: "manage roles and permissions",
 			Description: `A role is a named set of permissions. Some roles are built in (see idb role list).
 

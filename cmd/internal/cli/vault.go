@@ -22,7 +22,7 @@ import (
 func (a *app) vaultCommand() *cli.Command {
 	vault := &cli.StringFlag{Name: "vault", Value: "keyvault", Usage: "`NAME` of the key vault"}
 	return &cli.Command{
-		Name: "vault", Category: "Collections",
+		Name:  "vault",
 		Usage: "create, export and import the key vault of field encryption",
 		Description: `A key vault is a collection of wrapped data keys. It has no readable history, and feeds and
 backups omit its keys, so a deleted key stays deleted. Export it whenever keys change.

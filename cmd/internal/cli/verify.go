@@ -39,7 +39,7 @@ const (
 
 func (a *app) verifyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "verify", Category: proof,
+		Name:  "verify",
 		Usage: "test a cluster's consistency guarantees under load",
 		Description: `Runs concurrent clients against a cluster, records every request and response, and
 checks the history: documents are linearizable, each write is applied exactly once,

@@ -14,7 +14,7 @@ import (
 
 func (a *app) viewCommand() *cli.Command {
 	return &cli.Command{
-		Name: "view", Category: "Collections",
+		Name:  "view",
 		Usage: "create, list and drop views",
 		Description: `A view is a pipeline with a name. Queries and pipelines read it like a collection.
 A materialized view stores its result, and the cluster keeps that up to date.

@@ -15,7 +15,7 @@ import (
 
 func (a *app) watchCommand() *cli.Command {
 	return &cli.Command{
-		Name: "watch", Category: documents, ArgsUsage: "[COLLECTION]",
+		Name: "watch", ArgsUsage: "[COLLECTION]",
 		Usage: "stream changes as they are committed",
 		Description: `Opens a change stream and prints one line of JSON per change, in commit order, until
 Ctrl-C or --limit. Without a collection, it watches all collections. The stream
