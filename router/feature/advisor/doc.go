@@ -44,4 +44,9 @@
 // The job runs every five seconds, and stores decisions in `system.indexing`. An index must be expected to earn its
 // build within an hour. Replays repeat hourly, and when indexes, queries or costs change. A proposal displaces an index
 // only for four times the net gain.
+//
+// A query must have run ten times before its index is built. A hidden index is dropped after a minute, or after a
+// seventh of --unused-after if it was unused. A rejected one is not tried again for at least an hour, unless its
+// expected gain quadruples. One that a user has dropped is not rebuilt within --unused-after. While a node does not
+// respond, no published index is hidden or dropped. For replays, a node keeps three queries of up to 8 KiB per shape.
 package advisor
