@@ -1,4 +1,4 @@
-// Package wasm is the sandbox in which plugins run. It knows the guest ABI (docs/writing-plugins.md) and
+// Package wasm is the sandbox in which plugins run. It knows the guest ABI (client/plugin/README.md) and
 // nothing of the database: a guest reaches only what the Host function of its Call serves.
 //
 // wazero compiles a module to machine code, which the Go scheduler cannot preempt. An endless loop would
