@@ -15,24 +15,25 @@ import (
 )
 
 var (
-	// ErrDamaged: bytes that no version wrote.
+	// ErrDamaged is returned for bytes that no version writes.
 	ErrDamaged = field.ErrDamaged
-	// ErrNewer: written by a newer version of the program.
+	// ErrNewer is returned for bytes that a newer version wrote.
 	ErrNewer = field.ErrNewer
 )
 
-// A part of a transaction, inside a command or a record that has the version:
+// The encoding of a Part. The enclosing command or record has the format version.
 //
-//	if it says who asked for it: byMark uvarint, by
+//	if it has a principal: byMark uvarint, by
 //	if it has a label: labelMark uvarint, label
-//	if it has an order: orderMark uvarint, inserts uvarint, after u64; each write then has a lead uvarint before its ops
+//	if it has an order: orderMark uvarint, inserts uvarint, after u64;
+//	                 each write then has a created offset uvarint before its ops
 //	reads uvarint  | (collection uvarint, id, at u64) ...
 //	ranges uvarint | (collection uvarint, prefix, from, to, at u64) ...
 //	                 or, of an index (0, collection, index uvarint, traits u8, from, to, at u64) ...
 //	writes uvarint | (collection uvarint, id, max bytes uvarint, ops uvarint,
 //	                  (op u8, condition u8, if-version uvarint, body, fields by flag) ...) ...
 //
-// where IDs and bodies are a length uvarint and their bytes.
+// IDs and bodies are a length uvarint and their bytes.
 
 // AppendPart appends a part.
 func AppendPart(dst []byte, p *Part) []byte {
@@ -79,7 +80,7 @@ func AppendPart(dst []byte, p *Part) []byte {
 	return dst
 }
 
-// PartLen is at least what AppendPart appends.
+// PartLen returns an upper bound of the bytes that AppendPart appends.
 func PartLen(p *Part) int {
 	n := 3*5 + 5 + len(p.By) + 5 + len(p.Label)
 	if p.Order.Inserts > 0 {
@@ -111,11 +112,11 @@ func PartLen(p *Part) int {
 	return n
 }
 
-// Flags among the conditions of an operation say what follows its body.
+// These flags share a byte with an operation's conditions. They indicate which fields follow its body.
 const (
 	flagRestored  = 1 << 5 // a version and a creation time
 	flagStatement = 1 << 4 // an order and paths
-	flagEvent     = 1 << 3 // nothing: it is Op.Event
+	flagEvent     = 1 << 3 // no field; the flag is Op.Event
 )
 
 // A mark introduces an optional field. It stands where the number of reads would, which is at most OldMaxItems.
@@ -213,7 +214,7 @@ func AppendID(dst []byte, id ID) []byte {
 // IDLen is an ID's length in bytes.
 const IDLen = 8 + 16
 
-// Reader reads the fields of package field, and what transactions are made of.
+// Reader extends field.Reader with the types of this package.
 type Reader struct{ field.Reader }
 
 // NewReader reads b.
@@ -310,7 +311,7 @@ func (r *Reader) filter() string {
 	return filter
 }
 
-// share reads Range.Group, if it comes next.
+// groupPartitions reads Range.Group, if it comes next.
 func (r *Reader) share() Share {
 	if !bytes.HasPrefix(r.B, groupMark) {
 		return Share{}
@@ -323,7 +324,7 @@ func (r *Reader) share() Share {
 	return s
 }
 
-// Check refuses a part that could be written, and not be read again.
+// Check rejects a part that could be encoded but not decoded.
 func (p *Part) Check() error {
 	if n := max(len(p.Reads), len(p.Ranges), len(p.Writes)); n > MaxItems {
 		return fmt.Errorf("a transaction's part has %d documents or ranges, at most %d are possible", n, MaxItems)

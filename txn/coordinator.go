@@ -9,20 +9,22 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Step is what a message asks.
+// Step is the type of a message of the commit protocol.
 type Step uint8
 
+// Prepare goes to every partition. Resolve, Poll and Deny go to participants, and the other steps to the coordinator
+// partition.
 const (
-	Prepare          Step = iota + 1 // of a participant, and of home: stage it
-	Decide                           // of home
-	AbortIfUndecided                 // of home
-	Resolve                          // of a participant
-	Forget                           // of home, when every participant has resolved
-	Confirm                          // of home, which has staged it: all participants have prepared
-	Reject                           // of home: a participant has refused, so abort it, staged or not
-	Ask                              // of home: what became of it? undecided, it commits above At
-	Poll                             // of a participant: has it prepared? if not, it will above At
-	Deny                             // of a participant: has it prepared? if not, it never will
+	Prepare          Step = iota + 1 // validate, lock and vote; the coordinator partition stages
+	Decide                           // all participants voted yes: validate, write and record the outcome
+	AbortIfUndecided                 // abort, unless the transaction is decided or staged
+	Resolve                          // apply the outcome to the intents, and release the locks
+	Forget                           // every participant has resolved: delete the record
+	Confirm                          // all participants of a staged transaction have prepared
+	Reject                           // a participant voted no: abort, even if staged
+	Ask                              // return the status; if undecided, commit only above At
+	Poll                             // return the vote; if there is none, prepare only above At
+	Deny                             // return the vote; if there is none, never prepare
 )
 
 var stepNames = [...]string{"", "prepare", "decide", "abort-if-undecided", "resolve", "forget", "confirm", "reject", "ask", "poll", "deny"}
@@ -34,22 +36,22 @@ func (s Step) String() string {
 	return fmt.Sprintf("step %d", uint8(s))
 }
 
-// Message is one question to one partition. It may be sent any number of times:
-// the answer is the same.
+// Message is one request to one partition. It is idempotent, so it can be sent any number of times.
 type Message struct {
 	Step Step
 	To   placement.PartitionID
-	// At is, of Decide, the largest prepare timestamp; of Resolve and Confirm, the
-	// commit timestamp; of Ask and Poll, what it is to commit above.
+	// At is the largest prepare timestamp for Decide, the commit timestamp for Resolve and Confirm, and the timestamp
+	// that the transaction must commit above for PushTimestamp and Poll.
 	At hlc.Timestamp
-	// Commit is Resolve's.
+	// Commit is the outcome that Resolve applies.
 	Commit bool
 }
 
-// Resolve tells a participant what home has decided. prepared is its prepare
-// timestamp (0: not known). The commit timestamp is the largest of all that take
-// part. So who has prepared above it was no part of the commit, and lets go: an
-// attempt sent later has asked it too, because of an index that is younger than
+// Resolve returns the message that applies this decision at a participant. prepared is the participant's prepare
+// timestamp, or 0 if it is unknown.
+//
+// The commit timestamp is the largest prepare timestamp, so a participant that prepared above it was not part of the
+// commit, and must abort. That happens if a later attempt added the participant for an index that was created after
 // the commit.
 func (a Answer) Resolve(p placement.PartitionID, prepared hlc.Timestamp) Message {
 	return Message{Step: Resolve, To: p, At: a.At, Commit: a.State == Committed && prepared <= a.At}
@@ -59,18 +61,17 @@ func (m Message) String() string {
 	return fmt.Sprintf("%s to partition %d (at %d, commit %v)", m.Step, m.To, m.At, m.Commit)
 }
 
-// Spec is what a coordinator works on.
+// Spec describes the transaction that a Coordinator commits.
 type Spec struct {
 	ID           ID
 	Home         placement.PartitionID
-	Participants []placement.PartitionID // home left out
+	Participants []placement.PartitionID // without the coordinator partition
 	Deadline     hlc.Timestamp
-	// Ordered prepares the participants one after the other, in order: who has
-	// lost several times waits for its turn instead of refusing others theirs.
+	// Ordered prepares the participants one at a time, in ascending order. A transaction that has lost several
+	// conflicts can then wait for locks without a deadlock.
 	Ordered bool
-	// Parallel has home prepare beside the participants (staged), instead of
-	// deciding after them: when all have said yes it is committed. What is
-	// ordered is decided.
+	// Parallel stages the transaction: the coordinator partition prepares together with the participants, instead of
+	// deciding after them. Ordered overrides it.
 	Parallel bool
 	// Exclusive, with Parallel, is for a transaction whose parts may differ between attempts. The participants
 	// prepare only after this coordinator has staged the transaction itself, so all parts are from one attempt.
@@ -85,38 +86,57 @@ type phase uint8
 const (
 	preparing phase = iota
 	deciding
-	confirming // it is committed, and home is told
+	confirming // committed; Confirm is in flight
 	aborting
 	resolving
 	forgetting
 	ended
 )
 
-// Coordinator carries one transaction from its first Prepare to its last
-// Forget. It is told the answers, and what was lost; it says what to send.
+// Coordinator runs the two-phase commit of one transaction, from its first Prepare to its Forget.
 //
-// Invariants: Decide and Confirm are sent only with every vote a yes, and their
-// timestamp is the largest of them. Resolve is sent only with home's decision.
-// Forget is sent only when every participant has confirmed its Resolve. Reject
-// is sent only when a participant has refused.
+// The problem: several Raft groups must commit all of their parts or none, although the coordinator can fail at any
+// time and messages can be lost or repeated. The Coordinator therefore owns no durable state. Votes are in the
+// participants' logs, the outcome is in the coordinator partition's log, and any node can finish the protocol from
+// those (see Recovery).
+//
+// The steps:
+//  1. Prepare. Each participant validates its reads, locks its documents, stores its intents and votes. A yes vote
+//     carries a prepare timestamp.
+//  2. Commit, at the largest prepare timestamp. With Spec.Parallel, the coordinator partition has prepared in step 1
+//     too, the last yes vote commits the transaction, and Confirm only records that. Otherwise Decide validates and
+//     writes the coordinator partition's part and records the outcome.
+//  3. Resolve. Each participant turns its intents into versions, or discards them, and releases its locks.
+//  4. Forget. The coordinator partition deletes the record of the commit.
+//
+// After a no vote or the deadline, a StatusRecovery replaces step 2. It aborts the transaction unless that has
+// already committed.
+//
+// Invariants:
+//   - Decide and Confirm are sent only if every vote is yes, and carry the largest prepare timestamp.
+//   - Resolve is sent only with the coordinator partition's decision.
+//   - Forget is sent only after every participant has acknowledged its Resolve.
+//   - Reject is sent only after a participant has voted no.
+//
+// A Coordinator does no I/O. The caller sends the messages that Begin, HandleResponse and Tick return.
 type Coordinator struct {
 	spec    Spec
 	phase   phase
-	next    int                                     // ordered: the participant whose turn it is
-	votes   map[placement.PartitionID]hlc.Timestamp // yes votes: the prepare timestamps
-	refused map[placement.PartitionID]struct{}      // no votes: nothing to resolve there
-	left    map[placement.PartitionID]struct{}      // participants that have not confirmed Resolve
-	lost    map[Message]struct{}                    // to be sent again
+	next    int                                     // with Spec.Ordered: the participant being prepared
+	votes   map[placement.PartitionID]hlc.Timestamp // the prepare timestamps of the yes votes
+	refused map[placement.PartitionID]struct{}      // these participants have nothing to resolve
+	left    map[placement.PartitionID]struct{}      // participants that have not acknowledged Resolve
+	lost    map[Message]struct{}                    // messages that Tick sends again
 	maxP    hlc.Timestamp
-	partial bool      // not all participants are known: there is nothing to forget
-	inquiry *Inquiry  // aborting
-	why     *Conflict // of a participant that stepped back
+	partial bool      // the list of participants may be incomplete, so Forget is not sent
+	inquiry *Inquiry  // set while aborting
+	why     *Conflict // the reason for a participant's no vote
 	outcome *Answer
 	decided Answer
 }
 
-// NewCoordinator makes one. It has nothing to do for a transaction that has no
-// participant but home.
+// NewCoordinator returns the coordinator of a transaction. If the coordinator partition is the only participant, the
+// protocol is a single Decide.
 func NewCoordinator(s Spec) *Coordinator {
 	slices.Sort(s.Participants)
 	return &Coordinator{
@@ -125,7 +145,7 @@ func NewCoordinator(s Spec) *Coordinator {
 	}
 }
 
-// Begin is the first messages.
+// Begin returns the first messages to send.
 func (c *Coordinator) Begin() []Message {
 	if len(c.spec.Participants) == 0 {
 		return c.decide()
@@ -151,10 +171,10 @@ func (c *Coordinator) prepares() (out []Message) {
 	return out
 }
 
-// parallel says that home prepares beside the others.
+// parallel reports whether the coordinator partition prepares together with the participants.
 func (c *Coordinator) parallel() bool { return c.spec.Parallel && !c.spec.Ordered }
 
-// Answer takes the answer to a message, and says what to send next.
+// HandleResponse processes the response to a message, and returns the messages to send next.
 func (c *Coordinator) Answer(m Message, a Answer) []Message {
 	delete(c.lost, m)
 	switch m.Step {
@@ -185,12 +205,11 @@ func (c *Coordinator) Answer(m Message, a Answer) []Message {
 	return nil
 }
 
-// Lost says that a message got no answer: it may have arrived. Tick sends it
-// again.
+// Lost records that a message got no response. It may still have arrived. Tick sends it again.
 func (c *Coordinator) Lost(m Message) { c.lost[m] = struct{}{} }
 
-// Tick sends again what was lost, or gives up: past the deadline it is home's
-// to say what became of the transaction.
+// Tick returns the lost messages to send again. After the deadline it begins to abort an undecided transaction
+// instead.
 func (c *Coordinator) Tick(now hlc.Timestamp) []Message {
 	if now >= c.spec.Deadline && (c.phase == preparing || c.phase == deciding && len(c.lost) > 0) {
 		return c.abort()
@@ -198,7 +217,7 @@ func (c *Coordinator) Tick(now hlc.Timestamp) []Message {
 	var out []Message
 	for m := range c.lost {
 		if m.Step == Resolve {
-			m = c.decided.Resolve(m.To, c.votes[m.To]) // its vote may have come since
+			m = c.decided.Resolve(m.To, c.votes[m.To]) // the vote may have arrived meanwhile
 		}
 		if c.current(m) {
 			out = append(out, m)
@@ -209,7 +228,7 @@ func (c *Coordinator) Tick(now hlc.Timestamp) []Message {
 	return out
 }
 
-// current says that a message still has a purpose.
+// isNeeded reports whether the current phase still waits for the response to a message.
 func (c *Coordinator) current(m Message) bool {
 	switch m.Step {
 	case Prepare:
@@ -229,8 +248,7 @@ func (c *Coordinator) current(m Message) bool {
 	return false
 }
 
-// Outcome is what the client is to be told, once it is known: Committed or
-// Aborted. It is known before the transaction has ended.
+// Outcome returns the result for the client, once it is known. That is before the protocol has ended.
 func (c *Coordinator) Outcome() (Answer, bool) {
 	if c.outcome == nil {
 		return Answer{}, false
@@ -238,7 +256,7 @@ func (c *Coordinator) Outcome() (Answer, bool) {
 	return *c.outcome, true
 }
 
-// Ended says that nothing is left to be done.
+// Ended reports whether no message is left to send.
 func (c *Coordinator) Ended() bool { return c.phase == ended }
 
 func (c *Coordinator) vote(p placement.PartitionID, a Answer) []Message {
@@ -252,7 +270,7 @@ func (c *Coordinator) vote(p placement.PartitionID, a Answer) []Message {
 		return nil
 	}
 	if a.State == Refused {
-		// The refusal is for ever: nobody can gather all votes any more.
+		// A no vote is final, so no coordinator can collect all yes votes.
 		c.outcome = &Answer{State: Aborted, Conflict: a.Conflict}
 	}
 	if p == c.spec.Home && a.Decided() {
@@ -260,12 +278,12 @@ func (c *Coordinator) vote(p placement.PartitionID, a Answer) []Message {
 	}
 	if a.State != Prepared || a.Duplicate && c.spec.FirstVotes && !mutant.On(mutant.ScanAttemptsMixed) {
 		c.why = a.Conflict
-		// Otherwise somebody was here before, and home knows what came of it.
+		// Without a no vote, another attempt or a recovery came first. The coordinator partition has the outcome.
 		return c.abort()
 	}
 	c.maxP = max(c.maxP, a.At)
 	if p == c.spec.Home {
-		c.partial = a.Duplicate // an earlier attempt has staged it, maybe with others
+		c.partial = a.Duplicate // an earlier attempt staged it, perhaps with other participants
 	}
 	if c.spec.Ordered && p == c.spec.Participants[c.next] && c.next+1 < len(c.spec.Participants) {
 		c.next++
@@ -280,7 +298,7 @@ func (c *Coordinator) vote(p placement.PartitionID, a Answer) []Message {
 	case c.unvoted() > 0 && !mutant.On(mutant.DecidedEarly):
 		return nil
 	case c.parallel() && c.partial:
-		return c.abort() // home names them, and they decide
+		return c.abort() // the staged record lists the participants whose votes count
 	case c.parallel():
 		c.phase = confirming
 		c.outcome = &Answer{State: Committed, At: c.maxP}
@@ -289,7 +307,7 @@ func (c *Coordinator) vote(p placement.PartitionID, a Answer) []Message {
 	return c.decide()
 }
 
-// unvoted is how many yes votes are missing.
+// missingVotes returns the number of yes votes that are still needed.
 func (c *Coordinator) unvoted() int {
 	n := len(c.spec.Participants) - len(c.votes)
 	if c.parallel() && !mutant.On(mutant.StageUncounted) {
@@ -320,7 +338,7 @@ func (c *Coordinator) abort() []Message {
 	return c.inquiry.Begin()
 }
 
-// asked goes on with the question what became of it.
+// handleStatus passes a response to the status recovery, and continues when that has the outcome.
 func (c *Coordinator) asked(m Message, a Answer) []Message {
 	if c.partial && a.State == Staged {
 		all := slices.Concat(c.spec.Participants, a.Participants)
@@ -332,16 +350,16 @@ func (c *Coordinator) asked(m Message, a Answer) []Message {
 		return c.decision(m, o)
 	}
 	if len(next) == 1 && next[0] == m {
-		c.Lost(m) // it is asked again, but not at once
+		c.Lost(m) // retry on the next tick, not immediately
 		return nil
 	}
 	return next
 }
 
-// decision takes home's word.
+// handleDecision processes the coordinator partition's decision, and returns the Resolve messages.
 func (c *Coordinator) decision(m Message, a Answer) []Message {
 	if !a.Decided() {
-		c.Lost(m) // home would not say; ask again
+		c.Lost(m) // still undecided; retry on the next tick
 		return nil
 	}
 	c.decided = a
@@ -356,7 +374,7 @@ func (c *Coordinator) decision(m Message, a Answer) []Message {
 	var out []Message
 	for _, p := range c.spec.Participants {
 		if _, no := c.refused[p]; no && a.State != Committed {
-			continue // it holds nothing, and has its tombstone
+			continue // it holds no locks, and has stored a tombstone
 		}
 		c.left[p] = struct{}{}
 		out = append(out, a.Resolve(p, c.votes[p]))
@@ -367,7 +385,7 @@ func (c *Coordinator) decision(m Message, a Answer) []Message {
 	return out
 }
 
-// resolved goes on when all participants have confirmed.
+// resolved returns Forget, or ends the protocol, once all participants have acknowledged Resolve.
 func (c *Coordinator) resolved() []Message {
 	if len(c.left) > 0 && !mutant.On(mutant.ForgottenEarly) {
 		return nil
@@ -380,15 +398,13 @@ func (c *Coordinator) resolved() []Message {
 	return []Message{{Step: Forget, To: c.spec.Home}}
 }
 
-// Recovery settles a transaction that somebody left behind. It is a coordinator
-// that begins late, and never decides to commit.
+// Recovery finishes an abandoned transaction. It is a Coordinator that starts in a later phase, and never sends
+// Prepare or Decide.
 type Recovery struct{ *Coordinator }
 
-// NewRecovery settles what was found prepared at a participant, or staged at
-// home: home is asked to abort it if it is undecided, and the participant is
-// told what home says. prepared is the prepare timestamp there. Whether other
-// participants were told is not its to know, unless home has staged it: it
-// forgets nothing.
+// NewRecovery finishes a transaction that partition at has prepared or staged, with the prepare timestamp prepared.
+// It aborts the transaction unless that is committed, and resolves the partition. Only a staged record lists the
+// other participants; without one, the recovery does not send Forget.
 func NewRecovery(id ID, home, at placement.PartitionID, prepared hlc.Timestamp) (Recovery, []Message) {
 	s := Spec{ID: id, Home: home, Deadline: hlc.Max}
 	if at != home {
@@ -402,8 +418,8 @@ func NewRecovery(id ID, home, at placement.PartitionID, prepared hlc.Timestamp) 
 	return Recovery{c}, c.abort()
 }
 
-// NewFinish settles what was found committed at home: every participant is told,
-// then the record is dropped.
+// NewFinish finishes a transaction that the coordinator partition has recorded as committed. It resolves every
+// participant, and then deletes the record.
 func NewFinish(id ID, home placement.PartitionID, rec *CommittedRecord) (Recovery, []Message) {
 	c := NewCoordinator(Spec{ID: id, Home: home, Participants: slices.Clone(rec.Participants), Deadline: hlc.Max})
 	c.phase = deciding

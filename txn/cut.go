@@ -9,18 +9,19 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// MaxUndecided is how many undecided transactions a cut asks about. With more
-// it fails: the homes would have as many log commands to write.
+// MaxUndecided is how many undecided transactions a consistent snapshot queries. With more it fails, because each
+// query can cost a log command at a coordinator partition.
 const MaxUndecided = 20_000
 
-// CutStep is what a message of a cut asks.
+// SnapshotStep is the type of a message of the snapshot protocol.
 type CutStep uint8
 
+// QueryStatus goes to a coordinator partition, and the other steps to the leader of a shard group.
 const (
-	CutFence   CutStep = iota + 1 // of a group's leader: keep writes back, and say how far you are
-	CutAsk                        // of a home: is it committed? else keep it above At
-	CutPromise                    // of a group's leader: what was fenced comes above At
-	CutRelease                    // of a group's leader: never mind; nobody waits for an answer
+	CutFence   CutStep = iota + 1 // pause writes; return the clock and the undecided transactions
+	CutAsk                        // return the status; if undecided, commit only above At
+	CutPromise                    // end the fence; the paused writes get timestamps above At
+	CutRelease                    // end the fence after a failure; has no response
 )
 
 var cutSteps = [...]string{"", "fence", "ask", "promise", "release"}
@@ -32,17 +33,16 @@ func (s CutStep) String() string {
 	return fmt.Sprintf("step %d", uint8(s))
 }
 
-// CutMessage is one question of a cut. An ask may be sent any number of times;
-// the others once: a fence whose answer was lost ends by
-// its time.
+// SnapshotMessage is one request of the snapshot protocol. QueryStatus can be sent any number of times, and the
+// others only once. A fence whose response was lost ends by its timeout.
 type CutMessage struct {
 	Step  CutStep
-	Group placement.GroupID // all but ask
-	Term  uint64            // promise, release: of the fence
-	Token uint64            // promise, release: of the fence
-	ID    ID                // ask
+	Group placement.GroupID // all steps but QueryStatus
+	Term  uint64            // CloseTimestamp, ReleaseFence: the fence's term
+	Token uint64            // CloseTimestamp, ReleaseFence: the fence's token
+	ID    ID                // QueryStatus
 	Home  placement.PartitionID
-	At    hlc.Timestamp // ask, promise
+	At    hlc.Timestamp // QueryStatus, CloseTimestamp
 }
 
 func (m CutMessage) String() string {
@@ -52,40 +52,52 @@ func (m CutMessage) String() string {
 	return fmt.Sprintf("%s %s (term %d, token %d, at %d)", m.Step, m.Group, m.Term, m.Token, m.At)
 }
 
-// Open is a transaction that was prepared and not resolved.
+// UnresolvedTxn is a transaction that is prepared and not yet resolved.
 type Open struct {
 	ID   ID
 	Home placement.PartitionID
 }
 
-// Fenced is a leader's answer to a fence: what is kept back from now on by this
-// token, how far the machine is, and who is about to write into the read set.
+// FenceResponse is a leader's response to FenceWrites. It has the identity of the fence, the state machine's clock,
+// and the prepared transactions that write into the collections being read.
 type Fenced struct {
 	Term, Token uint64
 	Clock       hlc.Timestamp
 	Undecided   []Open
-	// Floor is the largest timestamp that the leader has assigned or closed. Only a look at the group sets it, and
-	// it is not sent to other nodes.
+	// Floor is the largest timestamp that the leader has assigned or closed. Only an optimistic read sets it, and it
+	// is not sent to other nodes.
 	Floor hlc.Timestamp
 }
 
-// Cut finds a timestamp at which several groups can be read as if at one
-// moment. Like Coordinator it is told the answers and says what to send; unlike
-// it, it fails with the first message that gets none, and is begun again from
-// nothing.
+// SnapshotProtocol finds a timestamp at which a read of several shard groups is strictly serializable.
 //
-// Invariants: nothing is asked before all groups have fenced, nothing is promised
-// before a whole round of asks has found no commit, and every transaction that
-// was undecided in it was raised to the timestamp that is promised.
+// The problem: the groups' clocks are unrelated. A write can be acknowledged in one group, and a later write can get
+// a smaller timestamp in another. A read at an arbitrary timestamp could see the second and miss the first.
+//
+// The steps:
+//  1. FenceWrites. Each leader pauses writes into the collections being read, and returns its clock and its undecided
+//     transactions. The candidate timestamp is the largest clock.
+//  2. QueryStatus. Each undecided transaction is either found committed, or pushed above the candidate. A commit
+//     raises the candidate to its timestamp, and the remaining transactions are queried again.
+//  3. CloseTimestamp. Each leader checks that its fence is unbroken, logs that it assigns no more timestamps at or
+//     below the candidate, and resumes writes.
+//
+// Invariants:
+//   - No status is queried before all groups are fenced.
+//   - No timestamp is closed before a whole round of queries has found no commit.
+//   - Every transaction that was undecided in that round has been pushed above the closed timestamp.
+//
+// Like Coordinator, it does no I/O. Unlike it, it fails when a message is lost, and the caller starts a new one.
+// router/engine/commit/DESIGN.md has the proof.
 type Cut struct {
 	groups []placement.GroupID
 	phase  cutPhase
-	wait   map[CutMessage]struct{} // of this round, without an answer
+	wait   map[CutMessage]struct{} // messages of this round without a response
 	fences map[placement.GroupID]Fenced
-	open   map[ID]placement.PartitionID // homes of those not known to be decided
-	found  bool                         // a commit, in this round
+	open   map[ID]placement.PartitionID // the value is the coordinator partition
+	found  bool                         // in this round
 	late   int                          // commits found in all rounds
-	rounds int                          // of asks
+	rounds int                          // rounds of QueryStatus
 	at     hlc.Timestamp
 }
 
@@ -99,19 +111,19 @@ const (
 	cutFailed
 )
 
-// NewCut makes a cut through these groups, which are all different.
+// NewSnapshotProtocol returns the protocol for a snapshot of these groups, which must be distinct.
 func NewCut(groups []placement.GroupID) *Cut {
 	return &Cut{
 		groups: groups, wait: map[CutMessage]struct{}{},
 		fences: map[placement.GroupID]Fenced{}, open: map[ID]placement.PartitionID{},
-		at: 1, // where nothing was ever written: 0 is no time to read at
+		at: 1, // 0 is not a valid read timestamp, even if nothing was ever written
 	}
 }
 
-// NotBefore has the cut be at a time or later. It is called before Begin.
+// NotBefore sets a lower bound for the snapshot's timestamp. Call it before Begin.
 func (c *Cut) NotBefore(t hlc.Timestamp) { c.at = max(c.at, t) }
 
-// Begin is the fences.
+// Begin returns the FenceWrites messages.
 func (c *Cut) Begin() []CutMessage {
 	out := make([]CutMessage, len(c.groups))
 	for i, g := range c.groups {
@@ -127,18 +139,18 @@ func (c *Cut) send(ms []CutMessage) []CutMessage {
 	return ms
 }
 
-// answered says whether a message was waited for.
+// takePending removes a message from the pending ones, and reports whether it was among them.
 func (c *Cut) answered(m CutMessage) bool {
 	_, waited := c.wait[m]
 	delete(c.wait, m)
 	return waited
 }
 
-// Fenced takes the answer to a fence. One that comes twice, with another token,
-// counts once: the other fence ends by its time.
+// HandleFence processes the response to FenceWrites. A second response, with another token, is ignored: that fence
+// ends by its timeout.
 func (c *Cut) Fenced(m CutMessage, f Fenced) []CutMessage {
 	switch waited := c.answered(m); {
-	case waited && c.phase == cutFailed: // it came too late to be released with the others
+	case waited && c.phase == cutFailed: // too late to be released with the others
 		return []CutMessage{{Step: CutRelease, Group: m.Group, Term: f.Term, Token: f.Token}}
 	case !waited || c.phase != cutFencing:
 		return nil
@@ -157,7 +169,7 @@ func (c *Cut) Fenced(m CutMessage, f Fenced) []CutMessage {
 	return c.ask()
 }
 
-// ask begins a round, or the promises if there is nobody to ask about.
+// queryStatuses begins a round of queries, or closes the timestamp if no transaction is undecided.
 func (c *Cut) ask() []CutMessage {
 	if len(c.open) == 0 {
 		return c.promise()
@@ -181,7 +193,7 @@ func (c *Cut) ask() []CutMessage {
 	return c.send(out)
 }
 
-// Asked takes home's word.
+// HandleStatus processes the response to QueryStatus.
 func (c *Cut) Asked(m CutMessage, a Answer) []CutMessage {
 	if !c.answered(m) || c.phase != cutAsking {
 		return nil
@@ -189,7 +201,7 @@ func (c *Cut) Asked(m CutMessage, a Answer) []CutMessage {
 	if a.Decided() {
 		delete(c.open, m.ID)
 		if a.State == Committed {
-			// It is part of the cut, and others may be that ended before it.
+			// The snapshot includes this transaction, so it must include those that ended before it.
 			c.found = true
 			c.late++
 			c.at = max(c.at, a.At)
@@ -214,7 +226,7 @@ func (c *Cut) promise() []CutMessage {
 	return c.send(out)
 }
 
-// Promised says that a group's promise is in its log.
+// HandleClosed records that a group has logged the closed timestamp.
 func (c *Cut) Promised(m CutMessage) {
 	if !c.answered(m) || c.phase != cutPromising {
 		return
@@ -225,7 +237,7 @@ func (c *Cut) Promised(m CutMessage) {
 	}
 }
 
-// Lost says that a message got no answer, or a refusal: the cut has failed.
+// Lost records that a message was rejected or got no response, which fails the protocol.
 func (c *Cut) Lost(m CutMessage) []CutMessage {
 	if !c.answered(m) || c.phase == cutDone || c.phase == cutFailed {
 		return nil
@@ -233,7 +245,7 @@ func (c *Cut) Lost(m CutMessage) []CutMessage {
 	return c.fail()
 }
 
-// fail lets writes go that are fenced.
+// fail returns the messages that release the fences.
 func (c *Cut) fail() []CutMessage {
 	c.phase = cutFailed
 	var out []CutMessage
@@ -245,13 +257,14 @@ func (c *Cut) fail() []CutMessage {
 	return out
 }
 
-// Outcome is the timestamp to read at, once it is known.
+// Outcome returns the read timestamp, once it is known.
 func (c *Cut) Outcome() (at hlc.Timestamp, ok bool) { return c.at, c.phase == cutDone }
 
-// Failed says that there will be no outcome.
+// Failed reports whether the protocol has ended without a timestamp.
 func (c *Cut) Failed() bool { return c.phase == cutFailed }
 
-// Late is how many transactions were found committed that were not yet resolved
-// when the groups fenced; Rounds is how often homes were asked.
-func (c *Cut) Late() int   { return c.late }
+// Late returns how many transactions were found committed that were unresolved when the groups were fenced.
+func (c *Cut) Late() int { return c.late }
+
+// Rounds returns the number of rounds of QueryStatus.
 func (c *Cut) Rounds() int { return c.rounds }

@@ -1,14 +1,12 @@
-// Package txn has the rules of transactions over many shards that need no
-// machine, disk or network: what a transaction is made of, the records that
-// are kept of it and their encodings, and who sends what when.
+// Package txn has the rules of cross-shard transactions that need no storage or network: the parts of a transaction,
+// its records and their encodings, and the order of the protocol's messages.
 //
-// Coordinator and Recovery are step machines: they are told what was answered
-// and what time it is, and say what to send. Package router carries their
-// messages, the rules ring delays and loses them.
+// Coordinator, StatusRecovery and SnapshotProtocol are state machines without I/O. The caller passes them responses
+// and the time, and sends the messages that they return. Package router/engine/commit delivers the messages; the
+// tests in cmd/internal/proof/rules delay and lose them.
 //
-// Life of a transaction over several groups: a Coordinator begins with a
-// Prepare for every participant and for home, and when all have voted yes it is
-// committed; Confirm tells home, Resolve turns intents into versions, Forget
-// drops the record. An Inquiry finds out what became of one that others have
-// left. See DESIGN.md.
+// Life of a transaction over several groups: a Coordinator sends Prepare to every participant and to the coordinator
+// partition. When all have voted yes, the transaction is committed. Confirm records that at the coordinator
+// partition, Resolve turns intents into versions, and Forget deletes the record. A StatusRecovery determines the
+// outcome of a transaction whose coordinator has failed. See DESIGN.md.
 package txn

@@ -5,18 +5,26 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Inquiry finds out what became of a transaction. Home knows, unless it has
-// staged it: then it is committed if every participant has prepared, so they
-// are asked, and home is told what their votes come to.
+// StatusRecovery determines the outcome of a transaction on behalf of a reader, a blocked writer or a coordinator.
 //
-// An inquiry that aborts leaves nothing undecided. One that does not answers
-// None if there was a moment since Begin at which the transaction was not
-// committed; if it ever is, then above a timestamp.
+// The problem: a staged transaction is committed as soon as its last participant prepares, before any record says so.
+// The coordinator partition alone cannot tell its outcome.
+//
+// The steps:
+//  1. Query the coordinator partition. Unless it responds with Staged, its response is the outcome.
+//  2. Query every participant in the staged record, with Deny if the caller wants an abort, and otherwise with Poll.
+//  3. If all have prepared, send Confirm. If one voted no and the caller wants an abort, send Reject. If one has
+//     already resolved, the outcome is recorded: return to step 1.
+//
+// Invariants:
+//   - A recovery that aborts always ends with a decision.
+//   - Any other returns None only if the transaction was uncommitted at some moment since Begin. If it commits later,
+//     its timestamp is above the one passed to NewStatusRecovery.
 type Inquiry struct {
 	home         placement.PartitionID
 	abort        bool
 	above        hlc.Timestamp
-	refused      bool // a participant is known to have refused
+	refused      bool // a participant is known to have voted no
 	participants []placement.PartitionID
 	votes        map[placement.PartitionID]Answer
 	waits        map[Message]struct{}
@@ -24,13 +32,13 @@ type Inquiry struct {
 	outcome      *Answer
 }
 
-// NewInquiry asks on behalf of somebody who wants the transaction aborted if it
-// is undecided, or (abort is false) above a timestamp if it commits later.
+// NewStatusRecovery returns a recovery that aborts an undecided transaction or, if abort is false, pushes its commit
+// timestamp above the given one.
 func NewInquiry(home placement.PartitionID, abort bool, above hlc.Timestamp) *Inquiry {
 	return &Inquiry{home: home, abort: abort, above: above, waits: map[Message]struct{}{}}
 }
 
-// Begin is the first message.
+// Begin returns the first message to send.
 func (q *Inquiry) Begin() []Message {
 	m := Message{Step: Ask, To: q.home, At: q.above}
 	switch {
@@ -50,13 +58,13 @@ func (q *Inquiry) send(ms ...Message) []Message {
 	return ms
 }
 
-// wants says that a message has no answer yet.
+// isPending reports whether the recovery waits for the response to a message.
 func (q *Inquiry) wants(m Message) bool {
 	_, waits := q.waits[m]
 	return waits && q.outcome == nil
 }
 
-// Answer takes the answer to a message, and says what to send next.
+// HandleResponse processes the response to a message, and returns the messages to send next.
 func (q *Inquiry) Answer(m Message, a Answer) []Message {
 	if !q.wants(m) {
 		return nil
@@ -78,12 +86,12 @@ func (q *Inquiry) Answer(m Message, a Answer) []Message {
 	case m.Step == Ask:
 		q.outcome = &Answer{}
 	default:
-		return q.send(m) // home would not say; ask again
+		return q.send(m) // still undecided; retry
 	}
 	return nil
 }
 
-// poll asks the participants.
+// poll returns the messages that collect the participants' votes.
 func (q *Inquiry) poll(staged Answer) []Message {
 	q.participants, q.maxP = staged.Participants, staged.At
 	q.votes = make(map[placement.PartitionID]Answer, len(q.participants))
@@ -97,7 +105,7 @@ func (q *Inquiry) poll(staged Answer) []Message {
 	return q.send(ms...)
 }
 
-// conclude says what the votes come to.
+// conclude derives the next step from the participants' votes.
 func (q *Inquiry) conclude() []Message {
 	all := true
 	for _, p := range q.participants {
@@ -105,7 +113,7 @@ func (q *Inquiry) conclude() []Message {
 		case Prepared:
 			q.maxP = max(q.maxP, a.At)
 			continue
-		case Done: // it was told what home has decided meanwhile
+		case Done: // the coordinator partition has decided meanwhile
 			return q.Begin()
 		case Refused, Expired:
 			q.refused = true
@@ -122,7 +130,7 @@ func (q *Inquiry) conclude() []Message {
 	return nil
 }
 
-// Outcome is what became of it, once it is known: a decision, or None.
+// Outcome returns the result once it is known: a decision, or None.
 func (q *Inquiry) Outcome() (Answer, bool) {
 	if q.outcome == nil {
 		return Answer{}, false

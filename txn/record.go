@@ -24,36 +24,38 @@ const stagedFormat = 2
 type Intent struct {
 	Collection placement.CollectionID
 	ID         string
-	// Nothing: the document does not exist and will not; the lock is all there is.
+	// LockOnly means that the document neither exists nor will be written. The intent only locks its ID.
 	Nothing bool
 	Deleted bool
 	Event   bool // Op.Event
 	Version uint64
-	Created hlc.Timestamp // 0: the commit timestamp, less Lead
-	Lead    uint32        // Write.Lead
+	Created hlc.Timestamp // 0: the commit timestamp minus CreatedOffset
+	Lead    uint32        // as in Write
 	Body    []byte
 	// Provenance is encoded; it is empty below cluster level 4.
 	Provenance []byte
 }
 
-// PreparedRecord is a participant's yes, with everything it holds.
+// PreparedRecord is a participant's yes vote, with its locks and intents.
 //
-//	| format u8 = 1 | home uvarint | prepare timestamp, deadline, born u64 | who asked, as in a part | reads | ranges |
-//	  intents uvarint, (collection uvarint, id, flags u8, version uvarint, created u64, body, with their flags: provenance, lead uvarint) ... |
+//	| format u8 = 1 | coordinator partition uvarint | prepare timestamp, deadline, first attempt u64 |
+//	  principal, as in a part | reads | ranges |
+//	  intents uvarint, (collection uvarint, id, flags u8, version uvarint, created u64, body,
+//	                    by flag: provenance, created offset uvarint) ... |
 //
-// Home's own yes has format 2, and after the format: participants uvarint,
+// The staged record of the coordinator partition has format 2. There the format is followed by participants uvarint,
 // partition uvarint ...
 type PreparedRecord struct {
-	// Participants, of home's: it is committed when they have all prepared.
+	// Participants is set in a staged record. The transaction is committed when all of them have prepared.
 	Participants []placement.PartitionID
 
 	Home     placement.PartitionID
 	At       hlc.Timestamp // the prepare timestamp
-	Deadline hlc.Timestamp // by wall clocks: when others begin to ask home
-	Born     hlc.Timestamp // of the first attempt
+	Deadline hlc.Timestamp // by the wall clock; recovery begins after it
+	Born     hlc.Timestamp // the transaction's age, for the order of lock waits
 	By       audit.By      // Part.By
 	Reads    []Read        // shared locks
-	Ranges   []Range       // the same, of ranges
+	Ranges   []Range       // shared locks of ranges
 	Intents  []Intent      // exclusive locks
 }
 
@@ -114,8 +116,7 @@ func (p *PreparedRecord) Append(dst []byte) []byte {
 	return dst
 }
 
-// Decode reads the record; it shares b's memory. Where there is room in p's Reads
-// and Intents it uses that.
+// Decode reads the record, which then shares the memory of b. It reuses the capacity of p.Reads and p.Intents.
 func (p *PreparedRecord) Decode(b []byte) error {
 	staged := len(b) > 0 && b[0] == stagedFormat
 	var r Reader
@@ -165,8 +166,7 @@ func (p *PreparedRecord) Decode(b []byte) error {
 	return end(&r, "prepared", b)
 }
 
-// CommittedRecord is home's decision, kept until every participant has
-// resolved it.
+// CommittedRecord is the coordinator partition's decision to commit. It is kept until every participant has resolved.
 //
 //	| format u8 = 1 | commit timestamp u64 | participants uvarint, partition uvarint ... |
 type CommittedRecord struct {
@@ -191,8 +191,8 @@ func (c *CommittedRecord) Decode(b []byte) error {
 	return end(&r, "committed", b)
 }
 
-// Tombstone is what is left of a transaction that was refused, resolved or
-// aborted: that it was, so that nothing late is taken for new.
+// Tombstone records that a transaction got a no vote, was resolved or was aborted, so that a delayed message does not
+// start it again.
 //
 //	| format u8 = 1 | state u8 |
 type Tombstone struct{ State State }
@@ -230,11 +230,11 @@ func end(r *Reader, what string, b []byte) error {
 	return nil
 }
 
-// An answer, between nodes:
+// The encoding of a Response between nodes:
 //
 //	| format u8 = 1 | state u8 | flags u8 | at u64 | conflict, if there is one:
-//	  code u16 | collection uvarint | id | range u8 | version uvarint | rival 24 | detail |
-//	the answer to a write, if there is one | participants, of Staged
+//	  code u16 | collection uvarint | id | range u8 | version uvarint | holder 24 | detail |
+//	the result of a write, if there is one | participants, if Staged
 const (
 	answerDuplicate = 1 << 0
 	answerConflict  = 1 << 1
@@ -242,7 +242,7 @@ const (
 	maxDetail       = 1 << 10
 )
 
-// Append appends the answer.
+// Append appends the response.
 func (a *Answer) Append(dst []byte) []byte {
 	var flags byte
 	if a.Duplicate {
@@ -278,7 +278,7 @@ func (a *Answer) Append(dst []byte) []byte {
 	return dst
 }
 
-// Decode reads an answer out of r; others may follow it.
+// Decode reads one response from r. Others can follow it.
 func (a *Answer) Decode(r *Reader) {
 	*a = Answer{}
 	if f := r.U8(); f != recordFormat {

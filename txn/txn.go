@@ -10,19 +10,19 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Bounds of one transaction.
+// Limits of one transaction.
 const (
 	// MaxItems is how many documents, ranges and unique values it may read and write. That is enough to read
 	// and write 100,000 documents, and to change a unique value of each.
 	MaxItems = api.MaxTxItems
-	// MaxBytes is what it may write and name, in all its partitions together.
+	// MaxBytes limits its keys and written documents, summed over all partitions.
 	MaxBytes = 64 << 20
 	// OldMaxItems and oldMaxBytes apply below cluster level 4.
 	OldMaxItems = 10_000
 	oldMaxBytes = 18 << 20
 	// MaxParticipants is how many partitions it may touch.
 	MaxParticipants = 1 << 16
-	// MaxOps is how many operations on one document it may hold.
+	// MaxOps is how many operations it may apply to one document.
 	MaxOps = 1_000
 )
 
@@ -34,11 +34,11 @@ func Limits(at placement.Level) (items, bytes int) {
 	return OldMaxItems, oldMaxBytes
 }
 
-// ID names a transaction for ever. It is the request ID of its commit, so that
-// a commit that is sent again takes part in the same transaction.
+// ID identifies a transaction. It is the request ID of the commit, so a retried commit takes part in the same
+// transaction.
 type ID api.RequestID
 
-// String is short enough for a sentence and long enough to be one of a kind.
+// String returns a short form for messages, which is unique in practice.
 func (id ID) String() string {
 	return fmt.Sprintf("%x-%s", id.Time, hex.EncodeToString(id.Random[:6]))
 }
@@ -51,8 +51,7 @@ func (id ID) Less(o ID) bool {
 	return string(id.Random[:]) < string(o.Random[:])
 }
 
-// Read is a document that was read: At is its version's timestamp, 0 if there
-// was none.
+// Read is a document in the read set. At is the timestamp of the version that was read, or 0 if there was none.
 type Read struct {
 	Collection placement.CollectionID
 	ID         string
@@ -62,18 +61,16 @@ type Read struct {
 // Exists, as the At of a Read, requires a document in any version. It needs cluster level 4.
 const Exists = hlc.Max
 
-// Range is a part of a collection that was read at At: the documents whose IDs
-// begin with Prefix and lie between From and To, both included; an empty From
-// or To is no bound.
+// Range is a part of a collection that was read at At: the documents whose IDs begin with Prefix and lie between From
+// and To, inclusive. An empty From or To is unbounded.
 type Range struct {
 	Collection placement.CollectionID
 	Prefix     string
 	From, To   string
 	At         hlc.Timestamp
 
-	// Index, if it is not 0: the range is not of IDs, but of the keys that documents of the
-	// whole group have in this index, from From up to, and without, To. Traits are those of
-	// the index's documents when it was searched.
+	// Index, unless it is 0, makes this a range of the keys in [From, To) that the whole group's documents have in
+	// this index. Traits are the index's traits at the time of the scan.
 	Index  placement.IndexID
 	Traits uint8
 
@@ -89,16 +86,16 @@ type Range struct {
 // MaxFilterBytes bounds Range.Filter.
 const MaxFilterBytes = 4 << 10
 
-// Share identifies the partitions that one placement map gives to a shard group.
+// GroupPartitions identifies the partitions that one placement map assigns to a shard group.
 type Share struct {
 	Epoch      placement.Epoch
-	Partitions uint32 // how many
+	Partitions uint32 // their number
 }
 
 // IsGroupWide reports whether a range of IDs lies in all partitions of a shard group.
 func (r Range) IsGroupWide() bool { return r.Group.Partitions != 0 }
 
-// Contains says whether a document of the range's collection lies in it.
+// Contains reports whether a document of the range's collection lies in the range.
 func (r *Range) Contains(id string) bool {
 	return r.Index == 0 && len(id) >= len(r.Prefix) && id[:len(r.Prefix)] == r.Prefix && id >= r.From && (r.To == "" || id <= r.To)
 }
@@ -120,15 +117,14 @@ type Op struct {
 	Event bool
 }
 
-// Write is what is done to one document, one operation after the other.
-// Together they make one version.
+// Write is the sequence of operations on one document. Together they produce one version.
 type Write struct {
 	Collection placement.CollectionID
 	ID         string
 	MaxBytes   uint32 // largest body; 0: the default
 	Ops        []Op
-	// Lead is how far the creation timestamp precedes the commit timestamp, if the write creates the document.
-	// It is below the Order.Inserts of its part, or 0.
+	// CreatedOffset is how far the creation timestamp precedes the commit timestamp, if the write creates the
+	// document. It is below the Order.Inserts of its part, or 0.
 	Lead uint32
 }
 
@@ -140,9 +136,9 @@ type Order struct {
 	After   hlc.Timestamp // all positions are above it
 }
 
-// Part is what a transaction asks of one partition.
+// Part is the reads and writes of a transaction in one partition.
 type Part struct {
-	// By is who asked for it, where that is recorded (client/audit); empty: nobody needs to know.
+	// By is the principal for the audit log. It is empty if the transaction is not audited.
 	By     audit.By
 	Label  string // api.CommitRequest.Label; from cluster level 4 on
 	Order  Order  // the same in all parts
@@ -151,18 +147,18 @@ type Part struct {
 	Writes []Write
 }
 
-// State is what is known of a transaction at one place.
+// State is the state of a transaction as one partition knows it.
 type State uint8
 
 const (
-	None      State = iota // no record; of an Ask: undecided
-	Prepared               // a participant's yes; At is the prepare timestamp
-	Refused                // a participant's no, for ever
-	Done                   // a participant has resolved it
-	Committed              // at home; At is the commit timestamp
-	Aborted                // at home, for ever
-	Expired                // older than what is remembered: it was not committed here, and will not be
-	Staged                 // home has prepared, and all participants decide; At is home's prepare timestamp
+	None      State = iota // no record; in response to PushTimestamp: undecided
+	Prepared               // the participant voted yes; At is the prepare timestamp
+	Refused                // the participant voted no, which is final
+	Done                   // the participant has resolved its intents
+	Committed              // at the coordinator partition; At is the commit timestamp
+	Aborted                // at the coordinator partition; final
+	Expired                // older than the retained records: it did not commit here, and cannot
+	Staged                 // the coordinator partition prepared at At; the participants' votes decide
 )
 
 var stateNames = [...]string{"undecided", "prepared", "refused", "done", "committed", "aborted", "expired", "staged"}
@@ -174,36 +170,36 @@ func (s State) String() string {
 	return fmt.Sprintf("state %d", uint8(s))
 }
 
-// Conflict is why a transaction was refused.
+// Conflict is the reason for a no vote.
 type Conflict struct {
 	Code       api.Code
 	Collection placement.CollectionID
 	ID         string // of the document, or the prefix of a range
 	Range      bool
-	Version    uint64 // that the document has, where one is known
-	Rival      ID     // who holds it; zero: nobody, it was changed
+	Version    uint64 // the document's current version, if known
+	Rival      ID     // the transaction that holds the lock; zero if the document changed
 	Detail     string
 }
 
-// Answer is what a machine says to a command of a transaction.
+// Response is a state machine's result for a command of a transaction.
 type Answer struct {
 	State State
 	// At is the prepare timestamp of Prepared and Staged, the commit timestamp of
 	// Committed.
 	At hlc.Timestamp
-	// Participants, of Staged: if all of them have prepared, it is committed.
+	// Participants is set for Staged. The transaction is committed if all of them have prepared.
 	Participants []placement.PartitionID
-	// Duplicate: the answer was given before.
+	// Duplicate reports that an earlier command got the same response.
 	Duplicate bool
-	// Conflict is why Refused or Aborted, if it is known here.
+	// Conflict is the reason for VotedNo or Aborted, if this partition knows it.
 	Conflict *Conflict
-	// Write is the answer to the request that the transaction carries out, as
-	// package fsm keeps it; nil: there is none. Then State says what became of
-	// this transaction, and Write of the request, by whichever transaction.
+	// Write is the stored result of the request that the transaction executes, in the encoding of package fsm, or
+	// nil. State is the outcome of this transaction, while Write is that of the request, which another transaction
+	// may have executed.
 	Write []byte
 }
 
-// Decided says that the answer is a decision of home.
+// Decided reports whether the response is a final decision of the coordinator partition.
 func (a Answer) Decided() bool {
 	return a.State == Committed || a.State == Aborted || a.State == Expired
 }

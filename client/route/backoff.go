@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// backoff grows from min to max by half each time. Every wait is drawn between
-// half of the current step and the whole, so that clients that failed together
-// do not come back together.
+// backoff is an exponential backoff from min to max, with a factor of 1.5. Each delay is random between half of the
+// current step and all of it, so that clients that failed together do not retry together.
 type backoff struct {
 	min, max time.Duration
 	step     time.Duration
@@ -39,13 +38,13 @@ func (c *Cluster) sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// signal wakes everyone who waits for something to change.
+// signal wakes all goroutines that wait for a change.
 type signal struct {
 	mu sync.Mutex
 	ch chan struct{}
 }
 
-// wait is closed at the next fire. Take it before looking at what may change.
+// wait returns a channel that the next fire closes. Call it before checking the condition.
 func (s *signal) wait() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -9,9 +9,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Clock estimates the servers' clock. The estimate is the largest reading,
-// carried on by this process's monotonic time: every reading was delayed on its
-// way, so the largest one was delayed least.
+// Clock estimates the servers' clock. The estimate is the largest reading, advanced by this process's monotonic time.
+// The network delays every reading, and the largest was delayed least.
 type Clock struct {
 	start time.Time
 	// ahead is the servers' Unix time minus the time since start. It is in microseconds: a rounded estimate could
@@ -26,7 +25,7 @@ func newClock() *Clock {
 	return k
 }
 
-// Now is the servers' time, or zero if no server was heard yet.
+// Now returns the servers' time, or zero before the first reading.
 func (k *Clock) Now() hlc.Timestamp {
 	ahead := k.ahead.Load()
 	if ahead == math.MinInt64 {
@@ -59,14 +58,14 @@ func (k *Clock) offset(ts hlc.Timestamp) int64 {
 	return ts.Time().Add(-time.Since(k.start)).UnixMicro()
 }
 
-// Correct takes the word of a server that the estimate is ahead of all clocks
-// that count: it came from a node whose wall clock is wrong.
+// Correct resets the estimate after a server has rejected it as being in the future. It came from a node whose wall
+// clock is wrong.
 func (k *Clock) Correct(ts hlc.Timestamp) {
 	k.ahead.Store(k.offset(ts))
 	k.last.Store(uint64(ts))
 }
 
-// Observe takes a reading that has just arrived; zero is none.
+// Observe records a reading that has just arrived. It ignores zero.
 func (k *Clock) Observe(ts uint64) {
 	if ts == 0 {
 		return

@@ -16,18 +16,30 @@ import (
 	"github.com/impossibledb/idb/client/wire"
 )
 
-// ErrClosed: the Cluster was closed.
+// ErrClosed is returned after Cluster.Close.
 var ErrClosed = errors.New("client is closed")
 
-// Cluster is a client's knowledge of a cluster and its connections to it. It is
-// safe for concurrent use.
+// Cluster holds a client's view of a cluster and its connections, and routes requests. It is safe for concurrent use.
 //
-// Invariant: every goroutine it starts is joined by Close.
+// The problem: leaders and partitions move, nodes fail, and a response can be lost after its write was applied. The
+// caller needs the result, or to know whether the write may have happened.
+//
+// The steps of Do:
+//  1. Pick a node: the leader of the partition's group, or any node if the request has no partition. While a group's
+//     leader is unknown, one request probes its replicas and the others wait.
+//  2. Send the request, with the epoch of the topology that routed it.
+//  3. Classify the result. Follow a leader hint, refresh a stale topology, or back off, and return to step 1.
+//
+// Invariants:
+//   - Every attempt of a write has the same request ID and the same user, so it is applied at most once.
+//   - Once an attempt of a write may have been received, only a success or a decisive error (see Decisive) makes its
+//     outcome known.
+//   - Close joins every goroutine that the Cluster starts.
 type Cluster struct {
 	opt   Options
 	clock *Clock
 	view  atomic.Pointer[View]     // nil until a topology has arrived
-	near  atomic.Pointer[vicinity] // nil: all nodes are equally near, as far as is known
+	near  atomic.Pointer[vicinity] // nil: no node is known to be nearer than the others
 
 	identity atomic.Pointer[identity] // stored with mu held
 
@@ -53,18 +65,17 @@ type counters struct {
 	requests, attempts, unknown atomic.Uint64
 }
 
-// Counts are what a Cluster has done since it was opened.
+// Counts are the counters of a Cluster since it was opened.
 type Counts struct {
 	Requests  uint64 // calls of Do and Stream
 	Attempts  uint64 // frames sent for them
 	Unknown   uint64 // requests that ended with an unknown outcome
 	Nodes     int    // nodes known
-	Connected int    // of them, with a connection
+	Connected int    // those with a connection
 }
 
-// Open connects to the first of the addresses that answers and learns the rest
-// of the cluster from it. It tries until ctx ends; the error then says what
-// every address answered. A node that belongs to no cluster yet is enough.
+// Open connects to the first address that responds, and discovers the other nodes from it. It retries until ctx ends,
+// and then returns the error of each address. A node that belongs to no cluster yet is sufficient.
 func Open(ctx context.Context, opt Options) (*Cluster, error) {
 	opt = opt.withDefaults()
 	if err := opt.validate(); err != nil {
@@ -82,7 +93,7 @@ func Open(ctx context.Context, opt Options) (*Cluster, error) {
 			break
 		}
 		if before != nil && errors.Is(err, errSilent) {
-			err = before // the time was up within this attempt, which says nothing
+			err = before // the deadline interrupted this attempt, so report the previous one
 		}
 		before = err
 		if refusesForGood(err) {
@@ -94,22 +105,21 @@ func Open(ctx context.Context, opt Options) (*Cluster, error) {
 			return nil, fmt.Errorf("no node answered: %w (check the addresses and that the nodes run)", err)
 		}
 	}
-	// An error here is a node without a cluster, or one that has just gone: the
-	// watch goes on asking, and requests say what is wrong.
+	// An error here means that the node has no cluster or has just failed. The watch retries, and requests report the
+	// cause.
 	_ = c.refresh(ctx, nil, 0)
 	c.start(c.watch)
 	c.start(c.explore)
 	return c, nil
 }
 
-// refusesForGood says that a server has answered, and will answer the same again.
+// isPermanent reports whether err is a server's rejection that a retry would get again.
 func refusesForGood(err error) bool {
 	var refusal *api.Error
 	return errors.As(err, &refusal) && judge(refusal.Code, false, false) == final
 }
 
-// Close ends every connection and joins every goroutine. Requests under way
-// fail with ErrClosed.
+// Close ends every connection and joins every goroutine. Requests in flight fail with ErrClosed.
 func (c *Cluster) Close() {
 	c.mu.Lock()
 	c.closed = true
@@ -119,7 +129,7 @@ func (c *Cluster) Close() {
 	c.life.close()
 }
 
-// start runs f in a goroutine that Close joins; false after Close.
+// start runs f in a goroutine that Close joins. It returns false after Close.
 func (c *Cluster) start(f func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,7 +164,7 @@ func (c *Cluster) Counts() Counts {
 	return out
 }
 
-// open connects to an address and says hello. KeepAlive is wire's.
+// open connects to an address, sends the hello and logs in. keepAlive is as in wire.ConnOptions.
 func (c *Cluster) open(ctx context.Context, addr string, keepAlive time.Duration) (*wire.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.opt.DialTimeout)
 	defer cancel()
@@ -189,7 +199,7 @@ func (c *Cluster) open(ctx context.Context, addr string, keepAlive time.Duration
 	return conn, nil
 }
 
-// Connect opens a connection of the caller's own to some node, logged in.
+// Connect opens an authenticated connection to any node. The caller owns it.
 func (c *Cluster) Connect(ctx context.Context) (*wire.Conn, error) {
 	n, err := c.anyNode(ctx, nil, 0)
 	if err != nil {
@@ -198,7 +208,7 @@ func (c *Cluster) Connect(ctx context.Context) (*wire.Conn, error) {
 	return c.open(ctx, n.addr(), 0)
 }
 
-// attachedSilence is the least Options.Silence of an attached connection, which mostly waits for news.
+// attachedSilence is the least Options.Silence of an attached connection, which mostly waits for changes.
 const attachedSilence = 5 * time.Second
 
 // Attach is Connect for a connection that holds state at its node. It is closed by detach, when the node is
@@ -221,9 +231,8 @@ func (c *Cluster) Attach(ctx context.Context) (conn *wire.Conn, detach func(), e
 	}, nil
 }
 
-// belongs refuses a node that is not of this client's cluster. While the client
-// knows none, the first node that has one decides, and nodes without one are
-// what a cluster may be formed of. Afterwards they know nothing that counts.
+// checkClusterID rejects a node of another cluster. The first node that has a cluster ID determines the client's.
+// Until then, nodes without one are accepted, so that a cluster can be initialized; afterwards they are rejected.
 func (c *Cluster) belongs(addr string, hello *api.HelloReply) error {
 	c.mu.Lock()
 	if c.devPort != 0 && hello.DevPort == c.devPort {
@@ -250,24 +259,23 @@ func (c *Cluster) belongs(addr string, hello *api.HelloReply) error {
 	return nil
 }
 
-// knowsCluster says that the client has met a node of a cluster.
+// knowsCluster reports whether the client has a cluster ID.
 func (c *Cluster) knowsCluster() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.clusterID != ""
 }
 
-// strayPatience is how long seek waits for further addresses after a node of a
-// cluster has answered, to learn that they are of one cluster.
+// bootstrapGrace is how long bootstrap waits for the other addresses after the first response, to check that they
+// belong to the same cluster.
 const strayPatience = 100 * time.Millisecond
 
-// errSilent is what seek says when its time is up before any address answered.
+// errNoResponse is returned by bootstrap if its context ends before any address has responded.
 var errSilent = errors.New("no answer yet")
 
-// seek tries all addresses at once and ends soon after the first node of a
-// cluster answers; later ones become connections too. An address of another
-// cluster is an error. Nodes without a cluster are enough only when no address
-// has one.
+// bootstrap dials all configured addresses at once, and returns soon after the first node of a cluster responds.
+// Later connections are kept too. An address of another cluster is an error. Nodes without a cluster are sufficient
+// only if no address has one.
 func (c *Cluster) seek(ctx context.Context) error {
 	results := make(chan error, len(c.opt.Addrs))
 	for _, a := range c.opt.Addrs {
@@ -303,7 +311,7 @@ func (c *Cluster) seek(ctx context.Context) error {
 			if err == nil {
 				continue
 			}
-			if !refusesForGood(last) { // which says more than another's silence
+			if !refusesForGood(last) { // a permanent error is more useful than a timeout
 				last = err
 			}
 			failed = append(failed, err.Error())
@@ -330,7 +338,7 @@ func (c *Cluster) seek(ctx context.Context) error {
 	return &seekError{text: strings.Join(failed, "; "), last: last}
 }
 
-// seekError is what every address answered.
+// dialErrors combines the errors of several addresses.
 type seekError struct {
 	text string
 	last error
@@ -344,7 +352,7 @@ func (c *Cluster) adopt(addr string, l *wire.Conn) {
 	id := l.Hello().NodeID
 	id = cmp.Or(id, addr)
 	if v := c.view.Load(); v != nil && v.nodes[id] == nil {
-		// It may have joined since: it tells of a newer topology then.
+		// The node may have joined recently. It then has a newer topology.
 		ctx, cancel := context.WithTimeout(c.base, c.opt.DialTimeout)
 		_ = c.poll(ctx, l, 0)
 		cancel()
@@ -352,7 +360,7 @@ func (c *Cluster) adopt(addr string, l *wire.Conn) {
 	c.mu.Lock()
 	n := c.nodes[id]
 	if n == nil {
-		// With a topology, only its nodes count: this one has left the cluster.
+		// The node is not in the topology, so it has left the cluster.
 		if c.view.Load() != nil || c.closed {
 			c.mu.Unlock()
 			_ = l.Close()
@@ -366,9 +374,8 @@ func (c *Cluster) adopt(addr string, l *wire.Conn) {
 	n.keep(0, l)
 }
 
-// anyNode is a node to ask what every node can answer: connected ones in turn,
-// leaving out the one that has just failed if there is a choice. When none is
-// up it waits for one. Requests with the same affinity, other than 0, get the same node.
+// anyNode returns a node for a request that every node can serve. It picks connected nodes round-robin, skips avoid
+// if there is another, and waits if none is usable. Requests with the same nonzero affinity get the same node.
 func (c *Cluster) anyNode(ctx context.Context, not *node, affinity uint16) (*node, error) {
 	if v := c.vicinity(); v != nil && v.stretched && affinity == 0 {
 		if n := c.nearest(not); n != nil {
@@ -430,7 +437,7 @@ func (c *Cluster) anyNode(ctx context.Context, not *node, affinity uint16) (*nod
 	}
 }
 
-// reachable says that a node is connected or has not been tried.
+// reachable reports whether some node is connected or has not been tried.
 func (c *Cluster) reachable() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -442,7 +449,7 @@ func (c *Cluster) reachable() bool {
 	return false
 }
 
-// whyDown is the last failure of each node that is down, for errors.
+// whyDown returns the last error of each node that is down.
 func (c *Cluster) whyDown() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

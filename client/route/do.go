@@ -12,31 +12,27 @@ import (
 	"github.com/impossibledb/idb/client/wire"
 )
 
-// Exchange is one request: how it is put on the wire and what its answer
-// means. Its methods are called from the goroutine that called Do.
+// Exchange encodes one request and decodes its response. Its methods are called from the goroutine that called Do.
 type Exchange interface {
-	// Place says which partition answers for the request under this view; false
-	// if any node does, and routes it on.
+	// Place returns the request's partition in this view. If ok is false, any node accepts the request and routes it.
 	Place(v *View) (partition uint32, ok bool)
-	// Append appends the request's body. Epoch is the epoch it is routed by and
-	// direct asks for a refusal instead of forwarding; both are zero when the
-	// server is to route it.
+	// Append appends the request's body. epoch is that of the topology that routed it. direct requests a rejection
+	// instead of forwarding. Both are zero if the server routes the request.
 	Append(dst []byte, epoch uint64, direct bool) []byte
-	// Read takes the answer. An *api.Error stands for the answer, as if the
-	// server had refused the request with it; any other error (BadAnswer) is a
-	// fault of the answer. lost: an earlier attempt may have been received and
-	// its answer was lost.
+	// Read decodes the response. An *api.Error is treated as if the server had rejected the request with it. Any
+	// other error (see BadAnswer) means that the response is malformed. lost reports that an earlier attempt may have
+	// been received without its response arriving.
 	Read(body []byte, lost bool) error
 }
 
-// Wide is an Exchange that any node answers and that concerns all groups, if Wide says so. It is
-// sent to the node that leads most of them, if there is one.
+// Wide is an Exchange that any node can serve and that involves all groups, if its method Wide returns true. It is
+// sent to the node that leads most groups, if there is one.
 type Wide interface {
 	Exchange
 	Wide() bool
 }
 
-// Mode says what a repeated or lost request would mean.
+// Mode determines the consequences of a repeated or lost request.
 type Mode uint8
 
 const (
@@ -49,30 +45,29 @@ const (
 	Repeat
 )
 
-// Streamer is an Exchange whose answer is a stream. Begin is called before each
-// attempt and drops what an earlier one left; Part takes one part; Read is
-// called with nil after the last.
+// Streamer is an Exchange with a streaming response. Begin is called before each attempt, and discards the parts of
+// the previous one. Part receives one part. Read is called with nil after the last.
 type Streamer interface {
 	Exchange
 	Begin()
 	Part(body []byte) error
 }
 
-// try is what is known of one request under way.
+// requestState is the state of one request across its attempts.
 type try struct {
 	mutates  bool
 	attempts int
-	lost     bool // of a mutation: an attempt may have been received and is not answered
-	faults   int  // answers that blame the server itself
-	hops     int  // refusals that named another node
-	losses   int  // attempts that nobody answered
+	lost     bool // an attempt of this write may have been received, and has no response
+	faults   int  // internal errors and malformed responses
+	hops     int  // NotLeader rejections
+	losses   int  // attempts without a response
 	probes   int
-	// leaderless: the last attempt failed for want of the leader.
+	// leaderless reports that the last attempt failed because it did not reach a leader.
 	leaderless bool
-	bare       int // refusals by nodes without a cluster
+	bare       int // rejections by nodes without a cluster
 	token      uint64
 	group      *group
-	last       *node // asked last
+	last       *node // target of the last attempt
 	not        *node // failed last: prefer another
 	refusal    *api.Error
 	err        error
@@ -80,7 +75,7 @@ type try struct {
 	wait       backoff
 }
 
-// release lets another request look for the leader.
+// release lets another request probe for the leader.
 func (t *try) release() {
 	if t.token != 0 {
 		t.group.release(t.token)
@@ -105,7 +100,7 @@ func (t *try) tooLate(ctx context.Context) bool {
 	return left < min(responseMargin, time.Since(t.start)/10)
 }
 
-// place is where an attempt goes.
+// target is the destination of an attempt.
 type place struct {
 	node   *node
 	group  *group // nil: any node
@@ -118,9 +113,8 @@ var buffers = sync.Pool{New: func() any { return new([]byte) }}
 // maxPooled keeps a rare large document from staying in the pool for ever.
 const maxPooled = 1 << 20
 
-// Do sends a request until it is answered, refused for good, or ctx ends. The
-// error is a *Failure. Of a write, the exchange must carry the same request ID
-// in every attempt.
+// Do sends a request until it succeeds, is rejected permanently, or ctx ends. The error is a *Failure. The Exchange
+// of a write must carry the same request ID in every attempt.
 func (c *Cluster) Do(ctx context.Context, kind api.Kind, mode Mode, x Exchange) error {
 	c.counts.requests.Add(1)
 	t := try{
@@ -163,14 +157,13 @@ func (c *Cluster) do(ctx context.Context, kind api.Kind, x Exchange, t *try) err
 		if err != nil || pause < 0 {
 			return err
 		}
-		if first { // it may have been worked at for long
+		if first { // the first attempt may have run long: restart the retry deadline
 			stop()
 			looking, stop = c.patient(ctx)
 		}
 		if t.token != 0 && pause > 0 {
 			if t.leaderless {
-				// The pace of looking is the group's, however long this
-				// request has been on its way.
+				// Probes follow the group's backoff, however long this request has been retried.
 				pause = t.group.pace()
 			} else {
 				t.release()
@@ -184,7 +177,8 @@ func (c *Cluster) do(ctx context.Context, kind api.Kind, x Exchange, t *try) err
 	}
 }
 
-// patient is the context in which a request looks for a node that can do it.
+// withRetryDeadline returns the context that limits retries: ctx if it has a deadline, and otherwise one with the
+// timeout Options.Patience.
 func (c *Cluster) patient(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok || c.opt.Patience <= 0 {
 		return ctx, func() {}
@@ -192,7 +186,7 @@ func (c *Cluster) patient(ctx context.Context) (context.Context, context.CancelF
 	return context.WithTimeout(ctx, c.opt.Patience)
 }
 
-// attempt is one frame there and one back.
+// attempt sends the request once, and decodes the response.
 func (c *Cluster) attempt(ctx context.Context, kind api.Kind, l *wire.Conn, p place, x Exchange, t *try) error {
 	p.node.busy.Add(1)
 	buf := buffers.Get().(*[]byte)
@@ -217,8 +211,8 @@ func (c *Cluster) attempt(ctx context.Context, kind api.Kind, l *wire.Conn, p pl
 	return x.Read(answer, t.lost)
 }
 
-// settle decides what an attempt's end means: a negative pause is the end, with
-// the error or without; otherwise the request is sent again after the pause.
+// handleResult decides what follows an attempt. A negative pause ends the request, with the returned error. Otherwise
+// the request is retried after the pause.
 func (c *Cluster) settle(ctx context.Context, p place, err error, t *try) (time.Duration, error) {
 	if err == nil {
 		if p.group != nil {
@@ -227,7 +221,7 @@ func (c *Cluster) settle(ctx context.Context, p place, err error, t *try) (time.
 		return -1, nil
 	}
 	t.leaderless = false
-	refusal, refused := err.(*api.Error) //nolint:errorlint // a refusal is never wrapped; a wrapped one is about an answer
+	refusal, refused := err.(*api.Error) // a rejection is never wrapped; a wrapped one is a decoding error
 	if !refused {
 		return c.unanswered(ctx, p, err, t)
 	}
@@ -235,7 +229,7 @@ func (c *Cluster) settle(ctx context.Context, p place, err error, t *try) (time.
 	t.refusal, t.err, t.not = refusal, nil, nil
 	switch judge(refusal.Code, t.mutates, t.lost) {
 	case final:
-		// Whoever decides about a document leads its group.
+		// Only a group's leader returns these errors about a document.
 		if p.group != nil && p.direct && Decisive(refusal.Code) && refusal.Code >= api.CodeNotFound {
 			p.group.found(p.node, true)
 		}
@@ -275,8 +269,7 @@ func (c *Cluster) settle(ctx context.Context, p place, err error, t *try) (time.
 		}
 	case api.CodeNotInitialised:
 		t.not = p.node
-		// One node without a cluster may be a newcomer; when all are, only an
-		// administrator can help.
+		// One node without a cluster may be new. If all are without one, retries cannot help.
 		if t.bare++; c.view.Load() == nil && t.bare > c.nodeCount() {
 			return -1, errFinal
 		}
@@ -298,7 +291,7 @@ func (c *Cluster) settle(ctx context.Context, p place, err error, t *try) (time.
 	return pause, nil
 }
 
-// unanswered settles an attempt that no answer came to.
+// handleNoResponse is handleResult for an attempt without a readable response.
 func (c *Cluster) unanswered(ctx context.Context, p place, err error, t *try) (time.Duration, error) {
 	if errors.Is(err, ErrClosed) {
 		return -1, err
@@ -326,8 +319,8 @@ func (c *Cluster) unanswered(ctx context.Context, p place, err error, t *try) (t
 		}
 	}
 	t.err, t.not, t.leaderless = err, p.node, true
-	// The first loss may be the connection's only: the same node is asked again
-	// at once, and if it is gone the keeper's dial will tell.
+	// The first failure may concern only the connection, so retry the same node at once. If the node is down, its
+	// dialer finds that out.
 	if t.losses++; t.losses == 1 && !down && p.node.usable() {
 		t.not = nil
 		return 0, nil
@@ -347,7 +340,7 @@ var (
 	errGarbled = errors.New("answers cannot be read")
 )
 
-// failure words the end of a request.
+// failure builds the Failure of a request that has ended.
 func (c *Cluster) failure(err error, t *try) *Failure {
 	f := &Failure{
 		Refusal: t.refusal, Err: t.err, Unknown: t.lost,
@@ -358,7 +351,7 @@ func (c *Cluster) failure(err error, t *try) *Failure {
 	}
 	switch {
 	case errors.Is(err, errFinal):
-		// A decisive refusal settles what was lost before it.
+		// A decisive error also determines the outcome of earlier attempts.
 		f.Unknown, f.Err = false, nil
 	case errors.Is(err, errUnknown):
 		f.Unknown = true
@@ -367,7 +360,7 @@ func (c *Cluster) failure(err error, t *try) *Failure {
 		if c.base.Err() != nil {
 			f.Ended = ErrClosed
 		}
-		// Nobody to ask is the better reason than how the last one went.
+		// That no node is reachable explains more than the last attempt's error.
 		if why := c.whyDown(); why != nil && (f.Refusal == nil && f.Err == nil || !c.reachable()) {
 			f.Err, f.Node = why, ""
 		}
@@ -381,7 +374,7 @@ func (c *Cluster) failure(err error, t *try) *Failure {
 	return f
 }
 
-// pick chooses where the next attempt goes, and waits while nobody knows.
+// pick chooses the target of the next attempt, and waits while there is none.
 func (c *Cluster) pick(ctx context.Context, x Exchange, t *try) (place, error) {
 	if err := ctx.Err(); err != nil {
 		return place{}, err
@@ -430,12 +423,12 @@ func (c *Cluster) pickGroup(ctx context.Context, v *View, g *group, x Exchange, 
 			if p.node, p.direct = g.candidate(v, t.not, t.probes); p.node != nil {
 				t.probes++
 				if !p.direct {
-					// It may be held until there is a leader; others go on looking.
+					// The node may hold the request until there is a leader, so let other requests probe.
 					t.release()
 				}
 				return p, nil
 			}
-			// Nobody can be reached: wait for a keeper to get through.
+			// No node is reachable. Wait until a dialer connects.
 			t.release()
 			if err := c.rejection(); err != nil {
 				return p, err

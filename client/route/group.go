@@ -8,42 +8,41 @@ import (
 )
 
 const (
-	// probePatience is how long one probe may hang before another caller probes too.
+	// probeTimeout is how long one probe may take before another request probes too.
 	probePatience = 200 * time.Millisecond
-	// detour is how long a replica that forwards stands in for a leader that
-	// this client cannot reach, before the leader is looked for again.
+	// forwardingPeriod is how long requests go through a forwarding replica, in place of a leader that this client
+	// cannot reach, before the client probes for the leader again.
 	detour = time.Second
-	// detourAfter is how long a group must have been without a leader before a
-	// replica is asked to forward. Before, it is more likely that the leader is
-	// gone for all than for this client: asking the replicas themselves then
-	// tells the end of the election sooner.
+	// forwardingDelay is how long a group must have been without a known leader before a replica is asked to forward.
+	// Until then, the leader has more likely failed than become unreachable for this client alone, and probing the
+	// replicas detects the end of the election sooner.
 	detourAfter = 1500 * time.Millisecond
 )
 
-// way is how a group is reached.
+// leaderRoute is the node through which a group is reached.
 type way struct {
 	node   *node
 	direct bool      // node is the leader; otherwise it forwards
-	until  time.Time // of a detour
+	until  time.Time // when a forwarding route expires
 }
 
-// group remembers who leads a shard group. While nobody is known to, one caller
-// at a time looks for the leader and the others wait for what it finds.
+// group caches the leader of a shard group. While that is unknown, one request at a time probes the replicas, and the
+// others wait for the result.
 type group struct {
 	id  uint32
-	hot atomic.Pointer[way] // nil: look for the leader
+	hot atomic.Pointer[way] // nil: probe for the leader
 
 	mu       sync.Mutex
 	replicas []string
-	hint     string // named as leader, not yet confirmed by an answer
+	hint     string // reported as the leader, and not yet confirmed by a response
 	term     uint64 // of the last hint from a topology
-	prober   uint64 // whose probe is out; 0: nobody's
+	prober   uint64 // token of the probe in flight; 0: there is none
 	since    time.Time
 	probers  uint64 // tokens given out
 	turn     int    // next replica to try
 	looking  backoff
 	lost     time.Time // when the leader was lost; zero: there is one
-	detoured time.Time // when a replica was last asked to forward; zero: it answered
+	detoured time.Time // of the last request to forward; zero after a response
 	wake     signal
 }
 
@@ -53,7 +52,7 @@ func (g *group) setReplicas(ids []string) {
 	g.replicas = slices.Clone(ids)
 }
 
-// route is the known way, if there is one and it may still be used.
+// route returns the cached route if it is still usable, and otherwise nil.
 func (g *group) route() *way {
 	w := g.hot.Load()
 	if w == nil || !w.node.usable() {
@@ -65,7 +64,7 @@ func (g *group) route() *way {
 	return w
 }
 
-// leader is the node that is believed to lead; empty: nobody is.
+// leader returns the presumed leader, or "".
 func (g *group) leader() string {
 	if w := g.route(); w != nil && w.direct {
 		return w.node.id
@@ -75,8 +74,8 @@ func (g *group) leader() string {
 	return g.hint
 }
 
-// told takes a topology's word for the leader. It counts less than an answer:
-// it only helps when nobody is known to lead, or its term is newer.
+// applyHint records the leader that a topology names. A response is more reliable, so the hint counts only if no
+// leader is known or its term is newer.
 func (g *group) told(leader string, term uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -91,8 +90,8 @@ func (g *group) told(leader string, term uint64) {
 	}
 }
 
-// probe asks to be the one who looks for the leader. It gives a token, or zero
-// if someone else is looking. A holder asks again before each of its probes.
+// probe acquires the right to probe for the leader. It returns a token, or zero if another request has the right. The
+// holder renews it before each probe.
 func (g *group) probe(token uint64) uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -108,7 +107,7 @@ func (g *group) probe(token uint64) uint64 {
 	return g.prober
 }
 
-// release lets someone else look.
+// release gives up the right to probe.
 func (g *group) release(token uint64) {
 	if token == 0 {
 		return
@@ -124,8 +123,8 @@ func (g *group) release(token uint64) {
 	}
 }
 
-// pace is how long to wait before the next probe. An election takes some
-// hundred milliseconds, and every client looks for its end.
+// probeDelay returns the delay before the next probe. An election takes some hundred milliseconds, during which every
+// client probes.
 func (g *group) pace() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -133,11 +132,10 @@ func (g *group) pace() time.Duration {
 	return g.looking.next()
 }
 
-// candidate is the next node to probe: the hint, then the replicas in turn,
-// leaving out those that are down and, if there is a choice, the one that has
-// just refused. The second result is false when the node should forward: every
-// other probe, once the ordinary way has led nowhere for a while, and one at a
-// time, because a server may hold such a request for long.
+// candidate returns the next node to probe: the hint, and then the replicas round-robin. It skips nodes that are
+// down, and avoid if there is another. The second result is false if the node should forward the request. That
+// applies to every second probe after forwardingDelay, and to one at a time, because a server may hold such a request
+// for long.
 func (g *group) candidate(v *View, not *node, probes int) (*node, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -177,7 +175,7 @@ func (g *group) candidate(v *View, not *node, probes int) (*node, bool) {
 	return nil, false
 }
 
-// found: n answered for the group.
+// markReachable records that n has served a request for the group.
 func (g *group) found(n *node, direct bool) {
 	w := g.hot.Load()
 	if w != nil && w.node == n && w.direct == direct && (direct || time.Now().Before(w.until)) {
@@ -201,7 +199,7 @@ func (g *group) found(n *node, direct bool) {
 	g.wake.fire()
 }
 
-// refused: n does not lead, and named another node or none.
+// markNotLeader records that n is not the leader. hint is the leader that it named, if any.
 func (g *group) refused(n *node, hint string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -70,7 +70,7 @@ func (c *Cluster) rejection() error {
 	return nil
 }
 
-// rejected ends a request with an error of its login, which says nothing about an attempt that was lost.
+// rejected ends a request with an error of its login. That does not determine the outcome of a lost attempt.
 func (t *try) rejected(e *api.Error) error {
 	t.refusal, t.err = e, nil
 	if t.lost {

@@ -7,13 +7,12 @@ import (
 	"time"
 )
 
-// lifetimes gives operations without a deadline one, without a timer for each:
-// all that start within the same second, or a sixteenth of a shorter lifetime,
-// share a context.
+// sharedDeadlines provides default deadlines without a timer per operation. All operations that start within one
+// sharingPeriod share a context.
 type lifetimes struct {
 	current atomic.Pointer[lifetime]
 	mu      sync.Mutex
-	all     []*lifetime // not yet past; guarded by mu
+	all     []*lifetime // not yet expired; guarded by mu
 	closed  bool        // guarded by mu
 }
 
@@ -24,13 +23,12 @@ type lifetime struct {
 	length time.Duration
 }
 
-// share is how long operations share a context.
+// sharingPeriod returns how long operations with a timeout of this length share a context.
 func share(length time.Duration) time.Duration { return min(time.Second, length/16) }
 
-// Bound gives ctx a deadline of d from now if it has none. A context that is
-// never cancelled is replaced by one that many operations share, whose deadline
-// is up to a second later (a sixteenth of d, if that is less); cancel is nil then. Without values and cancellation
-// of its own nothing is lost by that.
+// Bound gives ctx a deadline of d from now if it has none. A context that cannot be canceled is replaced by a shared
+// one, whose deadline is later by up to a second or a sixteenth of d, whichever is less. The cancel function is then
+// nil. The shared context does not have the values of ctx.
 func (c *Cluster) Bound(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok || d <= 0 {
 		return ctx, nil

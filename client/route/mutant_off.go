@@ -2,6 +2,5 @@
 
 package route
 
-// unknownIsRefused is a mistake that only a build for the tests can make
-// (package fsm/mutant).
+// unknownIsRefused is a mutant that reports an unknown outcome as a rejection. See package fsm/mutant.
 const unknownIsRefused = false

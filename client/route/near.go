@@ -8,37 +8,36 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// Nearby is an Exchange that any node can answer as well as another: it goes to a near one.
+// Nearby is an Exchange that all nodes serve equally well, so it is sent to a near one.
 type Nearby interface {
 	Exchange
 	Nearby() bool
 }
 
-// A client finds out which of the regions and zones of the cluster is nearest, and tells all nodes that
-// it is connected to: leaders can follow those who ask. Where all nodes are in one place, nothing is
-// measured and nothing said.
+// A client measures which region and zone is nearest, and announces it on all its connections, so that leaders can
+// move toward their clients. If all nodes are in one zone, it does neither.
 const (
-	nearFirst   = time.Second // after Open: a command that is over by then need not know
+	nearFirst   = time.Second // after Open; a shorter command needs no measurement
 	nearEvery   = 30 * time.Second
 	nearTries   = 3
 	nearTimeout = 2 * time.Second
-	// nearer is how much faster another place has to answer to take over, in percent: links that are
-	// about the same must not take turns.
+	// switchMarginPercent is how much faster another zone must respond to become the nearest. It keeps zones with
+	// similar latencies from alternating.
 	nearer = 30
 )
 
-// vicinity is what is near.
+// locality is the zone or region that is nearest to the client.
 type vicinity struct {
 	place string
-	nodes []*node // of it, in the topology's order
-	// stretched: there are other regions, so requests that any node can serve stay here.
+	nodes []*node // in the topology's order
+	// multiRegion reports that there are other regions. Requests that any node can serve then stay in this locality.
 	stretched bool
 }
 
-// placeOf is where a node says that it is.
+// zoneOf returns a node's region and zone.
 func placeOf(n *api.NodeInfo) string { return n.Region + "/" + n.Zone }
 
-// explore goes on until the client is closed.
+// measureLocality periodically finds the nearest zone, until the client is closed.
 func (c *Cluster) explore() {
 	for pause := nearFirst; c.sleep(c.base, pause) == nil; pause = nearEvery {
 		v := c.view.Load()
@@ -83,7 +82,7 @@ func (c *Cluster) explore() {
 	}
 }
 
-// measure is the fastest of a few pings to the first node of a place that answers.
+// measure returns the fastest of a few pings to the first of the nodes that responds.
 func (c *Cluster) measure(nodes []*node) (least time.Duration, ok bool) {
 	ctx, cancel := context.WithTimeout(c.base, nearTimeout)
 	defer cancel()
@@ -107,7 +106,7 @@ func (c *Cluster) measure(nodes []*node) (least time.Duration, ok bool) {
 	return least, ok
 }
 
-// tell says on every connection which node is near.
+// announceNearest sends the name of the nearest node on every connection.
 func (c *Cluster) tell(near string) {
 	ctx, cancel := context.WithTimeout(c.base, nearTimeout)
 	defer cancel()
@@ -120,13 +119,13 @@ func (c *Cluster) tell(near string) {
 	for _, n := range nodes {
 		for i := range n.links {
 			if l := n.link(i); l != nil {
-				_, _ = l.Call(ctx, api.KindPing, []byte(near)) // it is told again
+				_, _ = l.Call(ctx, api.KindPing, []byte(near)) // repeated after the next measurement
 			}
 		}
 	}
 }
 
-// vicinity returns the configured region, or else the measured place, or nil.
+// locality returns the configured region, or else the measured zone, or nil.
 func (c *Cluster) vicinity() *vicinity {
 	if v := c.view.Load(); v != nil && v.region != nil {
 		return v.region
@@ -134,8 +133,7 @@ func (c *Cluster) vicinity() *vicinity {
 	return c.near.Load()
 }
 
-// nearest is a connected node of the nearest place, each in turn; nil: there is none, or all are
-// equally near.
+// nearest returns a usable node of the locality, round-robin. It returns nil if there is none, or no locality.
 func (c *Cluster) nearest(not *node) *node {
 	v := c.vicinity()
 	if v == nil {

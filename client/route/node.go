@@ -13,25 +13,25 @@ import (
 	"github.com/impossibledb/idb/client/wire"
 )
 
-// errDown: the node could not be reached the last time; its keeper is trying.
+// errDown means that the last dial of the node failed. Its dialer keeps retrying.
 var errDown = errors.New("node is not reachable")
 
-// nodeState is what callers need to know before they choose a node.
+// nodeState is the state of the connections to a node.
 type nodeState int32
 
 const (
-	nodeIdle   nodeState = iota // never wanted: the first caller starts its keepers
-	nodeTrying                  // first dial, or the first after a loss: worth waiting for
+	nodeIdle   nodeState = iota // not used yet: the first caller starts a dialer
+	nodeTrying                  // first dial, or the first after a loss: callers wait for it
 	nodeUp                      // connected
-	nodeDown                    // the last dial failed: not worth a caller's time
+	nodeDown                    // the last dial failed: callers do not wait
 	nodeGone                    // left the cluster
 )
 
-// node is one server and the connections to it.
+// node is one server and the connections to it. Each connection, or link, has a dialer goroutine.
 //
 //	idle ──▶ trying ──▶ up ──lost──▶ trying
 //	           │  ▲                     │
-//	           ▼  └───── dialed ◀── down┘ (keeper, with backoff)
+//	           ▼  └───── dialed ◀── down┘ (dialer, with backoff)
 type node struct {
 	id  string
 	c   *Cluster
@@ -45,7 +45,7 @@ type node struct {
 
 	mu    sync.Mutex
 	addrs []string // the one that worked last comes first
-	kept  []bool   // which links have a keeper
+	kept  []bool   // by link
 	err   error    // why the last dial or connection failed
 }
 
@@ -61,20 +61,20 @@ func newNode(c *Cluster, id string, addrs ...string) *node {
 
 func (n *node) is() nodeState { return nodeState(n.state.Load()) }
 
-// usable says that a request sent here has a chance.
+// usable reports whether the node is connected or may soon be.
 func (n *node) usable() bool {
 	s := n.is()
 	return s == nodeUp || s == nodeTrying || s == nodeIdle
 }
 
-// lastErr is why the node is down.
+// lastErr returns why the node is down.
 func (n *node) lastErr() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.err
 }
 
-// addr is where the node was reached last, or would be tried first.
+// addr returns the address that worked last, or that is tried first.
 func (n *node) addr() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -87,7 +87,7 @@ func (n *node) addr() string {
 // maxAddrs is how many addresses of a node are remembered.
 const maxAddrs = 4
 
-// learn adds an address; a topology's address goes before those known.
+// learn adds an address. It is tried first, unless the node is connected.
 func (n *node) learn(addr string) {
 	if addr == "" {
 		return
@@ -106,8 +106,7 @@ func (n *node) learn(addr string) {
 	n.addrs = append([]string{addr}, n.addrs...)
 }
 
-// pick is a live link, or waits for the first dial to end. It fails at once
-// when the node is down.
+// pick returns a live connection, and waits for a first dial if necessary. It fails at once if the node is down.
 func (n *node) pick(ctx context.Context) (*wire.Conn, error) {
 	for {
 		if l := n.live(); l != nil {
@@ -122,7 +121,7 @@ func (n *node) pick(ctx context.Context) (*wire.Conn, error) {
 			return nil, errDown
 		case nodeUp:
 			if n.live() == nil {
-				// Between a loss and its keeper's notice: as good as trying.
+				// The connection has failed, and its dialer has not noticed yet. Wait as for nodeTrying.
 				break
 			}
 			continue
@@ -141,14 +140,13 @@ func (n *node) pick(ctx context.Context) (*wire.Conn, error) {
 	}
 }
 
-// spread is how many requests in flight make a further connection worth its
-// while: fewer coalesce better into the writes of one. With 32, on two cores, 64
-// goroutines that transfer cost the client a fifth more, and 128 that read cost a
-// fifth more on both sides together.
+// requestsPerConn is the number of requests in flight from which another connection is used. Fewer requests batch
+// better on one connection. With 32, on two cores, 64 goroutines that run transfers cost the client a fifth more, and
+// 128 that read cost client and server together a fifth more.
 const spread = 128
 
-// live is a connected link or nil. Requests stay on the first one until it is
-// busy, then take turns.
+// live returns an open connection, or nil. Requests use the first connection until it is busy, and then several in
+// turn.
 func (n *node) live() *wire.Conn {
 	busy := int(n.busy.Load())
 	want := min(len(n.links), 1+busy/spread)
@@ -170,8 +168,7 @@ func (n *node) live() *wire.Conn {
 	return nil
 }
 
-// link is a connection that has not failed. A failed one stays in its place
-// until its keeper has noticed.
+// link returns connection i, or nil if it has failed. A failed connection stays in links until its dialer notices.
 func (n *node) link(i int) *wire.Conn {
 	l := n.links[i].Load()
 	if l == nil {
@@ -185,8 +182,8 @@ func (n *node) link(i int) *wire.Conn {
 	}
 }
 
-// keep starts the keeper of one link unless it runs. With a link it starts
-// connected; the link is closed if the keeper has one already.
+// startDialer starts the dialer of link i, with the connection l if that is not nil. If the dialer already runs, it
+// closes l.
 func (n *node) keep(i int, l *wire.Conn) {
 	n.mu.Lock()
 	if n.kept[i] || n.is() == nodeGone {
@@ -206,13 +203,13 @@ func (n *node) keep(i int, l *wire.Conn) {
 	}
 }
 
-// shortLived connections are not dialed again at once.
+// shortLived is the age below which a lost connection is redialed only after a delay.
 const shortLived = 20 * time.Millisecond
 
-// keeper holds one link open until the node or the cluster ends.
+// runDialer keeps one link connected until the node leaves or the Cluster is closed.
 func (n *node) keeper(i int, l *wire.Conn) {
-	// A node that does not answer is dialed less and less often, one that
-	// answers and drops the connection again nearly at once: callers wait for it.
+	// An unreachable node is dialed with a long backoff. One that accepts and then drops connections gets a short
+	// one, because callers wait for it.
 	dead := backoff{min: 20 * time.Millisecond, max: time.Second}
 	flapping := backoff{min: 2 * time.Millisecond, max: 50 * time.Millisecond}
 	for {
@@ -241,7 +238,7 @@ func (n *node) keeper(i int, l *wire.Conn) {
 			return
 		}
 		if errors.Is(err, wire.ErrPeerSilent) {
-			// A dial of a stopped process succeeds; only its hello does not come.
+			// A stopped process still accepts connections, so mark it down without waiting for a dial.
 			n.failed(err)
 		}
 		if time.Since(since) > shortLived {
@@ -291,13 +288,12 @@ func (n *node) opened(i int, l *wire.Conn) {
 	}
 	n.c.changed.fire()
 	if l.Hello().ClusterID == "" && n.c.knowsCluster() {
-		_ = l.Close() // it was opened before; the next hello tells whether the node belongs to it now
+		_ = l.Close() // the next hello shows whether the node has joined the cluster meanwhile
 	}
 }
 
-// dropBare ends connections to a node that had no cluster when they were
-// opened: a cluster is known now. A node at work is left alone: it may be
-// forming that cluster.
+// dropUninitialized closes the connections that were opened while the node had no cluster. It skips a node with
+// requests in flight, which may be initializing the cluster.
 func (n *node) dropBare() {
 	if n.busy.Load() > 0 {
 		return
@@ -321,7 +317,7 @@ func (n *node) lost(i int, l *wire.Conn, err error) {
 	n.c.opt.Logger.Debug("connection lost", "node", n.id, "error", err)
 	n.c.changed.fire()
 	if !other && i > 0 {
-		// This keeper's dial decides for callers only if it is the first link's.
+		// Callers wait for the dial of the first link, so make sure that it has a dialer.
 		n.keep(0, nil)
 	}
 }
@@ -349,7 +345,7 @@ func (n *node) connectedLocked() bool {
 	return false
 }
 
-// leave ends the node's keepers: it is no longer part of the cluster.
+// leave stops the dialers of a node that has left the cluster.
 func (n *node) leave() {
 	n.mu.Lock()
 	n.state.Store(int32(nodeGone))

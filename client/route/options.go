@@ -18,15 +18,15 @@ type Options struct {
 	// Addrs are client addresses of some nodes of the cluster, host:port. The
 	// other nodes are learned from them.
 	Addrs []string
-	// ClusterID is the cluster that is expected; empty: the one that answers.
+	// ClusterID is the expected cluster. Empty means the first that responds.
 	ClusterID string
-	// Name tells the servers' logs who this is. Empty means "idb-go".
+	// Name identifies the client in the servers' logs. Empty means "idb-go".
 	Name string
 	// Region is the client's. Its nodes get the requests that any node can serve. Empty: the nearest is measured.
 	Region string
 	// Dial opens a connection. Nil means TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Login makes a connection that has said hello a user's. Nil: nobody's.
+	// Login authenticates a connection after its hello. Nil means anonymous.
 	Login func(context.Context, *wire.Conn) error
 	// ConnsPerNode is how many connections carry the requests to one node. One
 	// is enough for most loads; more help when many cores send large documents.
@@ -36,20 +36,19 @@ type Options struct {
 	// connects over a slow network; too long makes a vanished node cost more.
 	// Zero means 2s.
 	DialTimeout time.Duration
-	// Silence is how long a node that owes answers may say nothing before it is
-	// asked for a sign of life; without one after as long again its connection
-	// is cut and its requests go elsewhere. Too short cuts busy nodes off; too
-	// long makes a stopped node cost more. Zero means 1s.
+	// Silence is how long a node with pending requests may send nothing before it is pinged. After the same time
+	// again, its connection is closed and its requests are retried elsewhere. Too short drops busy nodes; too long
+	// delays the failover from a stopped node. Zero means 1s.
 	Silence time.Duration
-	// Patience is how long a request whose context has no deadline is sent again while no
-	// node can do it. An attempt takes as long as it takes. Zero means for ever.
+	// Patience is the retry deadline of a request whose context has no deadline. It does not interrupt an attempt.
+	// Zero means no limit.
 	Patience time.Duration
 	// Poll is how long a node may hold a request for a newer topology.
 	// Zero means 30s.
 	Poll time.Duration
-	// Trace names the span that a request is sent for. Nil: there are none.
+	// Trace returns the span that a request belongs to. Nil disables tracing.
 	Trace func(ctx context.Context) (trace.Context, bool)
-	// Logger hears of connections and topologies at debug level. Nil is silent.
+	// Logger receives connection and topology events at debug level. Nil discards them.
 	Logger *slog.Logger
 }
 

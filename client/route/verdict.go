@@ -9,19 +9,19 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// verdict is what to do about a refusal.
+// retryAction is the client's reaction to a rejection.
 type verdict uint8
 
 const (
-	again   verdict = iota // nothing was done: ask again
-	doubt                  // it may have happened: ask again under the same ID
-	final                  // believe it
-	unknown                // give up; what happened is not known
+	again   verdict = iota // nothing was applied: retry
+	doubt                  // it may have been applied: retry with the same ID
+	final                  // return the error
+	unknown                // give up; the outcome is unknown
 )
 
-// Decisive refusals answer for the request as a whole: the log decided them,
-// under the request ID, or every attempt would have met them. Any other refusal
-// says nothing about an earlier attempt whose answer was lost.
+// Decisive reports whether an error determines the outcome of all attempts of a request. Either the log recorded it
+// under the request ID, or every attempt would get it. Any other error says nothing about an earlier attempt whose
+// response was lost.
 func Decisive(code api.Code) bool {
 	switch code {
 	case api.CodeBadRequest, api.CodeBadDocument, api.CodeBadUpdate, api.CodeBadID,
@@ -40,8 +40,8 @@ func Decisive(code api.Code) bool {
 	return false
 }
 
-// judge says what a refusal means for a request; lost: an earlier attempt may
-// have been received and its answer was lost.
+// classify returns the reaction to a rejection. lost reports that an earlier attempt may have been received without
+// its response arriving.
 func judge(code api.Code, mutates, lost bool) verdict {
 	switch {
 	case code == api.CodeOutcomeUnknown:
@@ -56,16 +56,14 @@ func judge(code api.Code, mutates, lost bool) verdict {
 	case !mutates || !lost || Decisive(code):
 		return final
 	case code == api.CodeDiskFull:
-		// Whether the lost attempt was written before the disk was full can
-		// still be learned.
+		// A retry can still find out whether the lost attempt was written before the disk filled.
 		return again
 	}
 	return unknown
 }
 
-// Pending says that an item of a request is still to be decided after this
-// refusal: the request will be sent again with it. It is how a bulk judges its
-// items; doubtful means that the item may have happened.
+// Pending classifies the error of one item of a bulk request. pending means that the item must be sent again, and
+// doubtful that it may have been applied.
 func Pending(e *api.Error, lost bool) (pending, doubtful bool) {
 	switch judge(e.Code, true, lost) {
 	case again:
@@ -78,35 +76,33 @@ func Pending(e *api.Error, lost bool) (pending, doubtful bool) {
 	return false, false
 }
 
-// internalTries is how often a request is sent to servers that answer with a
-// fault of their own before the fault is handed to the caller.
+// internalTries is how many internal errors or malformed responses a request gets before it fails.
 const internalTries = 3
 
-// Failure is why a request has no answer.
+// Failure is the error of a request that did not succeed.
 type Failure struct {
-	// Refusal is the last refusal; nil if no server ever answered.
+	// Refusal is the last rejection, or nil if no server responded.
 	Refusal *api.Error
-	// Err is the last failure to reach a server, if that came after the refusal.
+	// Err is the last failure to reach a server, if that came after the rejection.
 	Err error
 	// Ended is the context's error or ErrClosed, if that ended the request.
 	Ended error
-	// Unknown: the request may have taken effect, or may yet.
+	// Unknown reports that the request may have taken effect, or still may.
 	Unknown bool
 	// Attempts counts the frames that were sent.
 	Attempts int
-	// Node was asked last; empty: none could be.
+	// Node is the target of the last attempt, or empty if none was reachable.
 	Node string
 	// Took is the time from the first attempt to the end.
 	Took time.Duration
-	// Step is what was done for the caller's request at the time, if it was not
-	// the request itself: "its collection was looked up".
+	// Step names the preparatory request that failed, if it was not the caller's own: "its collection was looked up".
 	Step string
 }
 
-// Final says that a server decided the request: Refusal is the answer.
+// Final reports whether a server rejected the request permanently, with Refusal.
 func (f *Failure) Final() bool { return f.Refusal != nil && f.Ended == nil && !f.Unknown }
 
-// Cause says what went wrong last, for people.
+// Cause describes the last errors for a message.
 func (f *Failure) Cause() string {
 	var parts []string
 	if f.Refusal != nil {
@@ -132,7 +128,7 @@ func (f *Failure) Error() string {
 	return fmt.Sprintf("not done after %d attempts in %s: %s", f.Attempts, f.Took.Round(time.Millisecond), f.Cause())
 }
 
-// Unwrap gives the context's error and the last causes.
+// Unwrap returns the context's error and the last causes.
 func (f *Failure) Unwrap() []error {
 	var errs []error
 	for _, e := range []error{f.Ended, f.Err} {
@@ -146,13 +142,13 @@ func (f *Failure) Unwrap() []error {
 	return errs
 }
 
-// badAnswer is an answer that cannot be read. It hides the decoder's refusal,
-// which is about the answer, not about the request.
+// responseError is a response that cannot be decoded. It hides the decoder's *api.Error, which would otherwise look
+// like a rejection of the request.
 type badAnswer struct{ err error }
 
 func (e *badAnswer) Error() string { return "unreadable answer: " + e.err.Error() }
 
-// BadAnswer marks an error of Exchange.Read as a fault of the answer.
+// BadAnswer marks an error of Exchange.Read as a malformed response.
 func BadAnswer(err error) error {
 	if err == nil {
 		return nil
@@ -160,7 +156,7 @@ func BadAnswer(err error) error {
 	return &badAnswer{err}
 }
 
-// maybeSent says that a failed call may have reached the server.
+// maybeSent reports whether a failed call may have reached the server.
 func maybeSent(err error) bool {
 	if lost, ok := errors.AsType[*api.ConnError](err); ok {
 		return lost.Sent

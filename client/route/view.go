@@ -43,14 +43,14 @@ func (v *View) Collection(name string) *api.CollectionInfo {
 	return info
 }
 
-// Numbered says that the name is that of the collection of this number.
+// Numbered reports whether the name belongs to the collection with this ID.
 func (v *View) Numbered(name string, number uint32) bool {
 	info := v.Collection(name)
 	return info != nil && info.ID == number
 }
 
-// Partition is where a document lives. It is not known for a collection that
-// this view does not know, because its separator is not.
+// Partition returns a document's partition. It returns false for a collection that is not in the view, because the
+// partition depends on the collection's separator.
 func (v *View) Partition(collection, id string) (uint32, bool) {
 	info := v.Collection(collection)
 	if info == nil || len(v.owners) == 0 {
@@ -67,8 +67,7 @@ func (v *View) Group(partition uint32) (uint32, bool) {
 	return v.owners[partition].id, true
 }
 
-// Leader is the node that is believed to lead a partition's group and can be
-// reached; empty: nobody is, or it is to be looked for.
+// Leader returns the presumed leader of a partition's group, or "" if that is unknown or unreachable.
 func (v *View) Leader(partition uint32) string {
 	if int(partition) >= len(v.owners) || v.owners[partition] == nil {
 		return ""
@@ -79,7 +78,7 @@ func (v *View) Leader(partition uint32) string {
 	return ""
 }
 
-// centre is the node that leads more than half of the groups; nil: none does, as far as is known.
+// majorityLeader returns the node that is known to lead more than half of the groups, or nil.
 func (v *View) centre() *node {
 	leads := make(map[string]int, len(v.nodes))
 	for _, g := range v.groups {
@@ -91,7 +90,7 @@ func (v *View) centre() *node {
 	return nil
 }
 
-// newer says that t has something that v has not, and lacks nothing.
+// newer reports whether t has a later epoch or catalog than v, and neither is earlier.
 func (v *View) newer(t *api.Topology) bool {
 	if v == nil {
 		return true
@@ -109,7 +108,7 @@ func (c *Cluster) install(t *api.Topology) {
 		return
 	}
 	if c.clusterID != "" && t.ClusterID != c.clusterID {
-		return // the node has changed sides since its hello
+		return // the node has joined another cluster since its hello
 	}
 	old := c.view.Load()
 	if old != nil && old.Topology.ClusterID != t.ClusterID {

@@ -10,11 +10,11 @@ import (
 	"github.com/impossibledb/idb/client/wire"
 )
 
-// pollGrace is how much later than it promised a node may answer a poll.
+// pollGrace is how long after the end of its wait a node may respond to a poll.
 const pollGrace = 5 * time.Second
 
-// watch asks one node after the other for a topology newer than ours. While no
-// node can be reached it goes back to the addresses the client was given.
+// watch long-polls one node after another for a newer topology. While no node is reachable, it dials the configured
+// addresses again.
 func (c *Cluster) watch() {
 	wait := backoff{min: 50 * time.Millisecond, max: 2 * time.Second}
 	var not *node
@@ -22,8 +22,7 @@ func (c *Cluster) watch() {
 		if !c.reachable() {
 			_ = c.seek(c.base)
 		}
-		// Not for ever: the nodes may have moved to addresses that only the
-		// ones we were given can tell.
+		// Limit the wait: the nodes may have new addresses, which only a bootstrap can discover.
 		ctx, cancel := context.WithTimeout(c.base, c.opt.DialTimeout)
 		n, err := c.anyNode(ctx, not, 0)
 		if err != nil {
@@ -62,8 +61,8 @@ func (c *Cluster) watchAt(n *node) error {
 		if n.is() == nodeGone {
 			return nil
 		}
-		// Answers at once, again and again, are of a node that does not hold
-		// polls, or of a storm of changes: both are asked at a slower pace.
+		// Repeated immediate responses mean that the node does not hold polls, or that changes are very frequent.
+		// Back off in both cases.
 		if time.Since(began) > time.Second {
 			pace.reset()
 		} else if err := c.sleep(c.base, pace.next()); err != nil {
@@ -72,7 +71,7 @@ func (c *Cluster) watchAt(n *node) error {
 	}
 }
 
-// poll asks one node for a newer topology, which it may hold back for hold.
+// poll requests the topology from one node, which waits up to wait for a newer one.
 func (c *Cluster) poll(ctx context.Context, conn *wire.Conn, hold time.Duration) error {
 	var ask api.TopologyRequest
 	if v := c.view.Load(); v != nil && hold > 0 {
@@ -90,9 +89,8 @@ func (c *Cluster) poll(ctx context.Context, conn *wire.Conn, hold time.Duration)
 	return nil
 }
 
-// refresh asks nodes for their topology, first the given one if it is not nil,
-// until one answers with an epoch of at least want. It ends early with the
-// refusal of a node that has none.
+// refresh requests the topology from the nodes, beginning with first unless that is nil, until one has an epoch of at
+// least want. It returns early if a node is uninitialized and no cluster is known.
 func (c *Cluster) refresh(ctx context.Context, first *node, want uint64) error {
 	var not *node
 	var last error
@@ -125,18 +123,17 @@ func (c *Cluster) refresh(ctx context.Context, first *node, want uint64) error {
 	return last
 }
 
-// flight lets many callers share one call.
+// singleFlight lets concurrent callers share one call.
 type flight struct {
 	mu   sync.Mutex
-	done chan struct{} // nil: nobody is under way
+	done chan struct{} // nil: no call is in flight
 }
 
-// hurryUp bounds how long a request waits for a newer topology before it is
-// simply sent again.
+// refreshTimeout limits how long a request waits for a newer topology before it is retried anyway.
 const hurryUp = time.Second
 
-// hurry fetches a topology of at least the epoch, now, and first from the node
-// that has it; callers share one fetch.
+// refreshShared fetches a topology with at least the epoch want, beginning with the node first. Concurrent callers
+// share one fetch.
 func (c *Cluster) hurry(ctx context.Context, first *node, want uint64) {
 	c.refreshing.mu.Lock()
 	done := c.refreshing.done

@@ -2,9 +2,8 @@ package wire
 
 import "github.com/impossibledb/idb/client/api"
 
-// This file is for programs that were written when messages, codes and limits
-// were in this package. They are in package api now, and nothing of this module
-// uses the names below.
+// These aliases keep programs compiling that use the messages, codes and limits of package api under this package's
+// name. This module does not use them.
 
 // Types of package api.
 type (

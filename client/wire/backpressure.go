@@ -6,17 +6,15 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// fairShare is how many bytes of requests a connection may have in service
-// when all connections together have too many.
+// fairShare is how many bytes of requests a connection may have in flight while the server is over its limit.
 const fairShare = 256 << 10
 
-// signEvery is how often a client that is held back gets a sign of life. Clients give a connection up
-// after some seconds without one.
+// keepAliveInterval is how often a client whose requests are not being read gets a keep-alive frame. Clients close a
+// connection after some seconds without one.
 const signEvery = 500 * time.Millisecond
 
-// waitForRoom holds back the reading while the client is slow to take its
-// answers, or has too much in service. What others have in service holds back
-// only those that have much themselves.
+// waitForCapacity pauses reading while the client is slow to read its responses, or has too many request bytes in
+// flight. The load of other connections pauses only a connection that exceeds its fairShare.
 func (ss *session) waitForRoom() error {
 	for room := ss.out.full(); room != nil; room = ss.out.full() {
 		<-room // closed also when the connection fails
@@ -39,11 +37,11 @@ func (ss *session) sendSign() {
 	}
 }
 
-// reservePoll is how often the first waiting frame checks whether the server has room.
+// reservePoll is how often the first waiting frame checks whether the server is below its limit.
 const reservePoll = 5 * time.Millisecond
 
-// reserve counts the body of a large frame before it is read, until unreserve. While the server has too many
-// bytes in service, such frames wait and take turns. Otherwise each connection could hold one.
+// reserve counts the body of a large frame before it is read, until unreserve. While the server has too many bytes in
+// flight, such frames wait in turn. Otherwise each connection could hold one.
 func (ss *session) reserve(bytes int) {
 	s := ss.server
 	if bytes <= fairShare {
@@ -74,7 +72,7 @@ func (ss *session) unreserve() {
 const (
 	// bufferedFactor is the bound of all connections' buffers, as a multiple of MaxAnswerBytes.
 	bufferedFactor = 4
-	// bufferPoll is how often a large response checks whether the buffers have room.
+	// bufferPoll is how often a large response checks whether the buffers have free space.
 	bufferPoll = 50 * time.Millisecond
 )
 
@@ -95,7 +93,8 @@ func (ss *session) offer(f *outgoing) (room <-chan struct{}, err error) {
 	return room, err
 }
 
-// await receives from a channel, and sends signs of life meanwhile. It returns false if the connection ends first.
+// await receives from a channel, and sends keep-alive frames meanwhile. It returns false if the connection ends
+// first.
 func await[T any](ss *session, signs *time.Ticker, ready <-chan T) bool {
 	for {
 		select {
@@ -104,7 +103,7 @@ func await[T any](ss *session, signs *time.Ticker, ready <-chan T) bool {
 		case <-signs.C:
 			ss.sendSign()
 		case <-ss.gone:
-			return false // the next read says why
+			return false // the next read returns the error
 		}
 	}
 }
@@ -114,7 +113,7 @@ func (ss *session) overloaded() bool {
 	return mine > o.MaxConnBytes || mine > fairShare && ss.server.requestBytes.Load() > o.MaxRequestBytes
 }
 
-// finished counts a request out.
+// finished subtracts a completed request from the bytes in flight.
 func (ss *session) finished(bytes int) {
 	ss.bytes.Add(-int64(bytes))
 	ss.server.finished(bytes)

@@ -18,25 +18,20 @@ import (
 
 // ConnOptions are the settings of a client's connection.
 type ConnOptions struct {
-	// MaxInFlight is how many requests are on their way at once; more callers
-	// wait. More than the server allows is refused there. Zero means
-	// api.MaxInFlight; Handshake lowers it to the server's.
+	// MaxInFlight limits the concurrent requests; further callers wait. Zero means api.MaxInFlight. Handshake lowers
+	// it to the server's limit, above which the server rejects requests.
 	MaxInFlight int
-	// MaxFrame is the largest frame accepted and sent, in bytes; Handshake
-	// lowers what is sent to what the server takes. Zero means api.MaxFrameBytes.
+	// MaxFrame is the largest frame accepted and sent, in bytes. Handshake lowers the limit for sending to the
+	// server's. Zero means api.MaxFrameBytes.
 	MaxFrame int
-	// MaxQueued is how many bytes wait to be sent before callers wait too.
-	// Zero means 4 MiB.
+	// MaxQueued is how many bytes may wait to be sent before callers block. Zero means 4 MiB.
 	MaxQueued int
-	// MaxStream is how many bytes of one streaming answer may wait for their
-	// reader; past it the stream fails. Answers are bounded by their request,
-	// so this is met only by a reader that stands still. Zero means 128 MiB.
+	// MaxStream is how many bytes of one streaming response may wait for their reader before the stream fails.
+	// Requests bound their responses, so only a stalled reader reaches it. Zero means 128 MiB.
 	MaxStream int
-	// KeepAlive is how long a server that has the whole request may say nothing
-	// while it owes an answer, before it is asked for a sign of life; without
-	// one after as long again the connection is given up. Too short gives up on
-	// a busy server, too long keeps callers with a dead one. Zero means 5s;
-	// negative: never.
+	// KeepAlive is how long a server that has received a whole request may send nothing before it is pinged. After
+	// the same time again, the connection fails. Too short drops a busy server; too long keeps callers waiting for a
+	// dead one. Zero means 5s, and a negative value disables it.
 	KeepAlive time.Duration
 }
 
@@ -57,72 +52,69 @@ func (o ConnOptions) withDefaults() ConnOptions {
 	return o
 }
 
-// Conn is the client's side of a connection: many calls at once over one
-// socket. It is safe for concurrent use. A connection that has failed stays
-// failed; Done tells, and the pool above dials another.
+// Conn is the client's side of a connection. It multiplexes concurrent calls over one socket, and is safe for
+// concurrent use. A failure is permanent: Done is closed, and the owner dials a new connection.
 //
-// A request's ID is the number of its slot and how often that slot was used:
+// A request's ID is the index of its slot and the slot's use count, so a response finds its caller with one lookup:
 //
 //	63            16 15     0
 //	| use of slot   |  slot  |
 //
-// so that an answer finds its caller by one index. A slot is free again when
-// the last frame of its answer has arrived, also if its caller has long gone:
-// slots in use are what the server counts against its limit.
+// Invariant: a slot is freed only when the last frame of its response arrives, even if the caller has given up. The
+// slots in use therefore equal the requests that the server counts against its limit.
 type Conn struct {
 	nc  net.Conn
 	o   ConnOptions
 	out *outbox
 	in  frameReader
 
-	// traced names the span that a context belongs to; nil: nobody traces, or the server takes no
-	// trace contexts. Set before the connection is shared.
+	// traced returns the span of a context. It is nil if tracing is off or the server does not accept trace contexts.
+	// It is set before the connection is shared.
 	traced func(context.Context) (trace.Context, bool)
 
-	sendLimit atomic.Int64 // largest frame the server takes
-	protocol1 atomic.Bool  // what the server speaks
+	sendLimit atomic.Int64 // largest frame that the server accepts
+	protocol1 atomic.Bool  // the server speaks protocol 1
 	canceled  atomic.Bool  // a Cancel frame was queued at some time
 
 	mu      sync.Mutex
 	slots   []slot
 	free    []uint16       // slots not in use
-	waiting []chan uint16  // callers that wait for a slot, first come first
-	max     int            // slots there may be
+	waiting []chan uint16  // callers that wait for a slot, oldest first
+	max     int            // limit of the number of slots
 	inUse   int            // requests without a last frame yet
 	err     error          // set once, when the connection has failed
 	reply   api.HelloReply // of Handshake
 
 	timer   *time.Timer // keepAlive's; nil: not armed
-	seen    uint64      // in.received when keepAlive looked last
-	written uint64      // out.written then
-	pinged  bool        // keepAlive has asked for a sign of life
+	seen    uint64      // in.received at keepAlive's last run
+	written uint64      // out.written at that time
+	pinged  bool        // keepAlive has sent a ping
 
-	// Calls that wait no more, for the next ones. Not shared by connections:
-	// a channel belongs to the test bubble it was made in.
+	// calls holds finished calls for reuse. Each connection has its own pool, because a channel belongs to the
+	// synctest bubble in which it was made.
 	calls sync.Pool
 
 	done chan struct{}  // closed when the connection has failed
 	bg   sync.WaitGroup // the reader, the writer, and keepAlive while armed
 }
 
-// slot is one request on its way.
+// slot is one request in flight.
 type slot struct {
 	id   uint64 // of the request; its low bits are the slot's index
-	call *call  // nil: free, or its caller has gone
+	call *call  // nil: free, or the caller has given up
 	used bool   // no last frame yet
 }
 
-// call is one caller that waits. Its channel is used again by later calls, so
-// exactly one signal is sent for each that a caller takes.
+// call is one waiting caller. Later calls reuse its channel, so every signal that is sent must be received.
 type call struct {
 	ready  chan struct{}
 	body   []byte
 	err    error
-	failed bool // the connection has failed; its err says why
+	failed bool // the connection has failed; Conn.err is the cause
 
-	then func(body []byte, err error) // of Ask: called in place of the signal
+	then func(body []byte, err error) // set by Ask; called instead of the signal
 
-	// Of a stream; guarded by Conn.mu.
+	// The state of a stream, guarded by Conn.mu.
 	stream bool
 	parts  [][]byte
 	size   int // bytes in parts
@@ -131,13 +123,12 @@ type call struct {
 
 const (
 	slotBits = 16
-	// pingSlot is of keepAlive's own requests, which take part in no limit.
+	// pingSlot is reserved for keepAlive's pings, which count against no limit.
 	pingSlot = 1<<slotBits - 1
 	pingID   = api.SignOfLife // use 1 of that slot
 )
 
-// NewConn takes over nc. The first request must be a hello (Handshake, or a
-// Call of api.KindPeerHello).
+// NewConn takes ownership of nc. The first request must be a hello: Handshake, or a Call of api.KindPeerHello.
 func NewConn(nc net.Conn, o ConnOptions) *Conn {
 	o = o.withDefaults()
 	c := &Conn{
@@ -161,12 +152,11 @@ func NewConn(nc net.Conn, o ConnOptions) *Conn {
 	return c
 }
 
-// Trace has requests carry the span that their context belongs to, to a server that said in its hello
-// that it takes them. Call it before others use the connection.
+// Trace makes requests carry the span of their context. Use it only if the server's hello accepts trace contexts, and
+// before the connection is shared.
 func (c *Conn) Trace(of func(context.Context) (trace.Context, bool)) { c.traced = of }
 
-// Handshake sends the hello, fills in what the caller left empty of it, and
-// takes over the server's limits.
+// Handshake sends the hello, with defaults for its empty fields, and adopts the server's limits.
 func (c *Conn) Handshake(ctx context.Context, hello api.Hello) (api.HelloReply, error) {
 	hello.Magic, hello.Signs = Magic, true
 	hello.MinVersion = cmp.Or(hello.MinVersion, api.OldestVersion)
@@ -174,7 +164,7 @@ func (c *Conn) Handshake(ctx context.Context, hello api.Hello) (api.HelloReply, 
 	var reply api.HelloReply
 	if err := c.Do(ctx, api.KindHello, &hello, &reply); err != nil {
 		if lost, ok := errors.AsType[*api.ConnError](err); ok && lost.Refusal() != nil {
-			return api.HelloReply{}, lost.Refusal() // a hello has no effect to be unsure of
+			return api.HelloReply{}, lost.Refusal() // a hello has no effects, so its outcome is never unknown
 		}
 		return api.HelloReply{}, err
 	}
@@ -195,7 +185,7 @@ func (c *Conn) Handshake(ctx context.Context, hello api.Hello) (api.HelloReply, 
 	return reply, nil
 }
 
-// Hello is the answer to Handshake.
+// Hello returns the server's response to Handshake.
 func (c *Conn) Hello() api.HelloReply {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -205,14 +195,14 @@ func (c *Conn) Hello() api.HelloReply {
 // Done is closed when the connection has failed or was closed.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
-// Err is why the connection failed; nil while it works.
+// Err returns why the connection failed, or nil while it works.
 func (c *Conn) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
 }
 
-// InFlight is how many requests have no answer yet.
+// InFlight returns the number of requests without a final response.
 func (c *Conn) InFlight() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -234,7 +224,7 @@ func (c *Conn) Close() error {
 // cancelGrace is how long Close waits for Cancel frames to be sent.
 const cancelGrace = 100 * time.Millisecond
 
-// flushCancels lets Cancel frames out, because the end of the connection alone does not stop a write.
+// flushCancels waits for queued Cancel frames, because closing the connection alone does not stop a write.
 func (c *Conn) flushCancels() {
 	if !c.canceled.Load() {
 		return
@@ -247,8 +237,8 @@ func (c *Conn) flushCancels() {
 	}
 }
 
-// Do is Call with messages: it encodes request (nil: an empty body) and
-// decodes the answer into reply (nil: the answer is not looked at).
+// Do is like Call, but encodes request and decodes the response into reply. A nil request is an empty body, and a nil
+// reply discards the response.
 func (c *Conn) Do(ctx context.Context, kind api.Kind, request, reply api.Message) error {
 	body, err := c.call(ctx, outgoing{Frame: Frame{Kind: kind}, message: request})
 	if err != nil || reply == nil {
@@ -257,10 +247,9 @@ func (c *Conn) Do(ctx context.Context, kind api.Kind, request, reply api.Message
 	return api.Decode(body, reply)
 }
 
-// Call sends a request and waits for its answer, which belongs to the caller.
-// The request's body is copied and may be used again when Call returns. The
-// error is an *api.Error if the server refused, or an *api.ConnError if there is no
-// answer. The end of ctx cancels the request on the server too.
+// Call sends a request and waits for the response, which the caller then owns. The request's body is copied. The
+// error is an *api.Error if the server rejected the request, and an *api.ConnError if there is no response. When ctx
+// ends, the request is canceled on the server too.
 func (c *Conn) Call(ctx context.Context, kind api.Kind, body []byte) ([]byte, error) {
 	return c.call(ctx, outgoing{Frame: Frame{Kind: kind, Body: body}})
 }
@@ -284,7 +273,7 @@ func (c *Conn) call(ctx context.Context, f outgoing) ([]byte, error) {
 			if c.abandon(id) {
 				return nil, &api.ConnError{Sent: true, Err: ctx.Err()}
 			}
-			<-w.ready // the answer was on its way to us
+			<-w.ready // the response is being delivered
 		}
 	}
 	if w.failed {
@@ -293,8 +282,8 @@ func (c *Conn) call(ctx context.Context, f outgoing) ([]byte, error) {
 	return w.body, w.err
 }
 
-// unanswered is the error of a call whose connection has failed. begin is where its frame begins
-// in what was sent. A server that dismisses its clients has not begun the request (Server.Dismiss).
+// connError returns the error of a call whose connection has failed. begin is the position of its frame in the
+// outgoing stream. A server that dismisses its clients has not begun the request (see Server.Dismiss).
 func (c *Conn) unanswered(begin uint64) *api.ConnError {
 	e := &api.ConnError{Err: c.Err()}
 	last := e.Refusal()
@@ -302,10 +291,9 @@ func (c *Conn) unanswered(begin uint64) *api.ConnError {
 	return e
 }
 
-// Ask is Call without waiting: then is called once with the answer, or with why
-// there is none, on the goroutine that reads the connection. It must not wait.
-// False: the connection has failed or is full, nothing was sent, and then is
-// not called. Forget takes the caller off the request.
+// Ask is an asynchronous Call. then is called once, with the response or the error, on the goroutine that reads the
+// connection, and must not block. If ok is false, the connection has failed or is full: nothing was sent, and then is
+// not called. forget abandons the request.
 func (c *Conn) Ask(kind api.Kind, timeout time.Duration, body []byte, then func(body []byte, err error)) (forget func(), ok bool) {
 	w := &call{then: then}
 	c.mu.Lock()
@@ -327,10 +315,9 @@ func (c *Conn) release(w *call) {
 	c.calls.Put(w)
 }
 
-// Stream sends a request and gives each part of its answer to each, in order,
-// in the caller's goroutine. A part belongs to each. An error of each ends
-// the stream, cancels it on the server and is returned as it is. Parts wait
-// for a slow reader without disturbing other calls, up to MaxStream.
+// Stream sends a request and passes the parts of its response to each, in order, in the caller's goroutine. each owns
+// the part. If it returns an error, Stream cancels the request on the server and returns that error. Up to MaxStream
+// bytes wait for a slow reader without delaying other calls.
 func (c *Conn) Stream(ctx context.Context, kind api.Kind, body []byte, each func(part []byte) error) error {
 	w := &call{ready: make(chan struct{}, 1), stream: true}
 	id, begin, err := c.start(ctx, w, &outgoing{Frame: Frame{Kind: kind, Body: body}})
@@ -367,8 +354,7 @@ func (c *Conn) Stream(ctx context.Context, kind api.Kind, body []byte, each func
 	}
 }
 
-// start takes a slot and sends the request. Begin is where its frame begins
-// in what was sent.
+// start acquires a slot and sends the request. begin is the position of its frame in the outgoing stream.
 func (c *Conn) start(ctx context.Context, w *call, f *outgoing) (id, begin uint64, err error) {
 	if c.protocol1.Load() {
 		m, refusal := api.FitRequest1(f.Kind, f.Body, f.message)
@@ -408,8 +394,7 @@ func (c *Conn) start(ctx context.Context, w *call, f *outgoing) (id, begin uint6
 			return 0, 0, tooLarge(f.size, f.most)
 		}
 		if err != nil {
-			// The connection is failing, and every call with a slot is told so;
-			// this one must take the signal out of its channel.
+			// The connection is failing, which signals every call that has a slot. Consume this call's signal.
 			c.fail(err)
 			<-w.ready
 			return 0, 0, &api.ConnError{Err: c.Err()}
@@ -432,8 +417,8 @@ func tooLarge(size, limit int) error {
 	return api.Refuse(api.CodeFrameTooLarge, "request: %d bytes, the server accepts %d (send less in one request)", size, limit)
 }
 
-// drop frees the slot of a request that was not sent. It is false if the
-// connection has failed meanwhile and the call was told so.
+// drop frees the slot of a request that was not sent. It returns false if the connection has failed meanwhile, which
+// has signaled the call.
 func (c *Conn) drop(id uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -444,8 +429,7 @@ func (c *Conn) drop(id uint64) bool {
 	return true
 }
 
-// timeoutOf is what the server may take, in milliseconds, rounded up; 0 if
-// there is no deadline.
+// timeoutOf returns the time until the deadline of ctx, rounded up to milliseconds, or 0 if there is none.
 func timeoutOf(ctx context.Context) (uint32, error) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
@@ -479,7 +463,7 @@ func (c *Conn) acquire(ctx context.Context, w *call) (id uint64, err error) {
 	return id, nil
 }
 
-// takeLocked takes a slot that nobody uses; there must be one.
+// takeLocked acquires a free slot. There must be one.
 func (c *Conn) takeLocked(w *call) (id uint64) {
 	var index uint16
 	if n := len(c.free); n > 0 {
@@ -504,7 +488,7 @@ func (c *Conn) useLocked(index uint16, w *call) (id uint64) {
 	return s.id
 }
 
-// waitLocked waits for a slot in line. It lets go of the lock meanwhile.
+// waitLocked waits for a slot in FIFO order. It releases the lock meanwhile.
 func (c *Conn) waitLocked(ctx context.Context) (uint16, error) {
 	turn := make(chan uint16, 1)
 	c.waiting = append(c.waiting, turn)
@@ -516,7 +500,7 @@ func (c *Conn) waitLocked(ctx context.Context) (uint16, error) {
 		if c.err == nil {
 			return index, nil
 		}
-		return 0, c.err // no slot is of use any more
+		return 0, c.err // the slot is useless now
 	case <-ctx.Done():
 		err = ctx.Err()
 	case <-c.done:
@@ -531,11 +515,11 @@ func (c *Conn) waitLocked(ctx context.Context) (uint16, error) {
 			return 0, err
 		}
 	}
-	c.freeLocked(<-turn) // it was our turn just now: pass it on
+	c.freeLocked(<-turn) // a slot was just granted: pass it on
 	return 0, err
 }
 
-// freeLocked ends a request: its slot goes to who waits longest.
+// freeLocked frees a slot, or hands it to the oldest waiter.
 func (c *Conn) freeLocked(index uint16) {
 	c.slots[index].call, c.slots[index].used = nil, false
 	if len(c.waiting) > 0 {
@@ -549,8 +533,8 @@ func (c *Conn) freeLocked(index uint16) {
 	c.inUse--
 }
 
-// abandon takes the caller off a request and tells the server. It is false if
-// the answer has already been given to the caller.
+// abandon detaches the caller from a request, and cancels it on the server. It returns false if the response has
+// already been delivered.
 func (c *Conn) abandon(id uint64) bool {
 	c.mu.Lock()
 	s := &c.slots[id&pingSlot]
@@ -564,13 +548,13 @@ func (c *Conn) abandon(id uint64) bool {
 	return true
 }
 
-// cancel asks the server to stop. The answer still comes, and frees the slot.
+// cancel sends a Cancel frame. The response still arrives, and frees the slot.
 func (c *Conn) cancel(id uint64) {
 	c.canceled.Store(true)
 	_, _ = c.out.send(&Frame{Kind: api.KindCancel, Request: id}) // a failed connection cannot deliver it
 }
 
-// read takes frames until the connection fails.
+// read dispatches frames until the connection fails.
 func (c *Conn) read() {
 	var f Frame
 	for {
@@ -588,7 +572,7 @@ func (c *Conn) read() {
 	}
 }
 
-// ErrConnClosed: the connection was closed by Close.
+// ErrConnClosed is returned after Close.
 var ErrConnClosed = errors.New("wire: connection closed")
 
 var (
@@ -596,7 +580,7 @@ var (
 	errStreamed     = errors.New("wire: the answer is a stream; use Stream")
 )
 
-// answer gives one frame to the call it belongs to.
+// dispatch delivers one frame to its call.
 func (c *Conn) answer(f *Frame) error {
 	if f.Flags&FlagResponse == 0 {
 		return badFrame(api.CodeBadRequest, f.Request, "a request of kind %s where only answers are expected", f.Kind)
@@ -661,7 +645,7 @@ func (c *Conn) answer(f *Frame) error {
 	return nil
 }
 
-// partLocked adds a part to a stream, and says whether to cancel it.
+// partLocked adds a part to a stream, and reports whether to cancel the stream.
 func (c *Conn) partLocked(w *call, f *Frame, refusal *api.Error, more bool) (cancel bool) {
 	w.last = !more
 	if refusal != nil {
@@ -680,7 +664,7 @@ func (c *Conn) partLocked(w *call, f *Frame, refusal *api.Error, more bool) (can
 	return false
 }
 
-// signal wakes a stream's reader; one signal stands for all that is there.
+// signal wakes a stream's reader. One signal covers all queued parts.
 func (w *call) signal() {
 	select {
 	case w.ready <- struct{}{}:
@@ -688,7 +672,7 @@ func (w *call) signal() {
 	}
 }
 
-// fail ends the connection: every call learns it, every later one is refused.
+// fail ends the connection. All pending and later calls fail.
 func (c *Conn) fail(err error) {
 	c.mu.Lock()
 	if c.err != nil {
@@ -715,7 +699,7 @@ func (c *Conn) fail(err error) {
 	}
 	close(c.done)
 	c.mu.Unlock()
-	_ = c.nc.Close() // what matters is already lost; first, so that the writer gets free
+	_ = c.nc.Close() // before the outbox fails, to unblock the writer
 	c.out.fail(err)
 	for _, w := range asked {
 		w.then(nil, &api.ConnError{Sent: true, Err: err})

@@ -29,7 +29,7 @@ func (o *outbox) writeDirectly(buf []byte) {
 		o.restLocked()
 		return
 	}
-	o.wake <- struct{}{} // never blocks: nobody else signals while busy is set
+	o.wake <- struct{}{} // never blocks: no other goroutine signals while busy is set
 }
 
 // hasRoom reports whether a connection is known to accept directBytes without blocking.

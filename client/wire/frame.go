@@ -17,10 +17,9 @@ import (
 //	| length | kind | flags | reserved | timeout, ms | request ID    | body …
 //	  uint32   uint8  uint8   uint16=0   uint32        uint64
 //
-// All numbers are big-endian. The length counts the bytes after itself. The
-// timeout is of requests; 0 is none. Request IDs are chosen by the sender of a
-// request and are its own until the answer's last frame; 0 names the
-// connection itself and is used by a server that refuses one.
+// All numbers are big-endian. The length counts the bytes after itself. Only requests have a timeout; 0 means none.
+// The sender of a request chooses its ID, which is in use until the last frame of the response. ID 0 stands for the
+// connection itself, and is used by a server that rejects the connection.
 const (
 	lengthBytes = 4
 	headBytes   = 16 // after the length
@@ -33,22 +32,22 @@ const Magic = "idb"
 
 // Flags of a frame.
 const (
-	FlagResponse = 1 << 0 // an answer
-	FlagMore     = 1 << 1 // of an answer: more frames follow
-	FlagError    = 1 << 2 // of an answer: the body is an Error; nothing follows
-	FlagTrace    = 1 << 3 // of a request: a trace context stands before the body (trace.Context)
+	FlagResponse = 1 << 0 // the frame is a response
+	FlagMore     = 1 << 1 // response: more frames follow
+	FlagError    = 1 << 2 // response: the body is an Error; no frame follows
+	FlagTrace    = 1 << 3 // request: a trace.Context precedes the body
 
 	knownFlags = FlagResponse | FlagMore | FlagError | FlagTrace
 )
 
-// Frame is one frame, taken apart.
+// Frame is one decoded frame.
 type Frame struct {
 	Kind    api.Kind
 	Flags   uint8
 	Timeout uint32 // milliseconds
 	Request uint64
 	Body    []byte
-	Trace   *trace.Context // nil: there is none, and no FlagTrace
+	Trace   *trace.Context // nil without FlagTrace
 }
 
 // AppendFrame appends f's bytes to dst.
@@ -67,55 +66,53 @@ func AppendFrame(dst []byte, f *Frame) []byte {
 	return append(dst, f.Body...)
 }
 
-// FrameError is a frame that breaks the protocol. The connection cannot go on:
-// where the next frame begins is no longer certain, or the peer is no peer.
+// FrameError is a violation of the protocol. The connection cannot continue, because the start of the next frame is
+// uncertain or the peer speaks another protocol.
 type FrameError struct {
 	Code    api.Code
-	Request uint64 // 0: not known
+	Request uint64 // 0 if unknown
 	Text    string
 }
 
-// Error says what was wrong.
+// Error describes the violation.
 func (e *FrameError) Error() string { return "frame: " + e.Text }
 
 func badFrame(code api.Code, request uint64, format string, args ...any) error {
 	return &FrameError{Code: code, Request: request, Text: fmt.Sprintf(format, args...)}
 }
 
-// Sizes of the read buffer and of a body's first piece. A body is allocated
-// as it arrives, so that a length alone costs the sender as much as it costs
-// the receiver.
+// Sizes of the read buffer and of a body's first allocation. A body grows as it arrives, so a sender cannot make the
+// receiver allocate memory by only announcing a length.
 const (
 	minReadBuffer = 4 << 10
 	maxReadBuffer = 64 << 10
 	firstPiece    = 256 << 10
 )
 
-// frameReader takes frames from a byte stream. Every body is memory of its
-// own: whoever gets the frame may keep it.
+// frameReader reads frames from a byte stream. Each body is newly allocated, so the receiver may keep it.
 type frameReader struct {
 	src io.Reader
 	max int // largest frame, its length field included
-	// stranger says, for a large frame, whether its sender still has to log in; nil: nobody has to.
+	// needsLogin reports, for a large frame, whether its sender has yet to log in. If nil, no login is required.
 	stranger func() bool
-	// reserve is called with the length of a body before that is read, and may wait; nil: nobody counts.
+	// reserve, unless nil, is called with the length of a body before that is read. It may block.
 	reserve func(bytes int)
-	// slow is called every signEvery while the bytes of one frame keep arriving; may be nil.
+	// slow, unless nil, is called every keepAliveInterval while the bytes of one frame keep arriving.
 	slow   func()
 	slowAt time.Time // of the next call; zero: the frame has not waited yet
 
 	buf        []byte
 	start, end int // unread bytes in buf
 
-	received atomic.Uint64 // bytes read from src; a watcher sees progress by it
+	received atomic.Uint64 // bytes read from src, for the detection of stalls
 	frames   atomic.Uint64 // frames completed
 	partial  atomic.Bool   // waiting for the rest of a frame
 }
 
-// maxStrange is the largest frame from somebody who still has to log in: a token fits in.
+// maxUnauthenticatedFrame is the largest frame from a client that has not logged in. It fits a token.
 const maxStrange = 32 << 10
 
-// next is the next frame. io.EOF is a clean end, between frames.
+// next reads the next frame. It returns io.EOF if the stream ends between frames.
 func (r *frameReader) next(f *Frame) error {
 	r.slowAt = time.Time{}
 	if err := r.fill(FrameOverhead, false); err != nil {
@@ -162,12 +159,10 @@ func (r *frameReader) next(f *Frame) error {
 	return nil
 }
 
-// buffered says that at least a whole head is waiting: next will not block
-// for want of one.
+// buffered reports whether a whole frame header is in the buffer.
 func (r *frameReader) buffered() bool { return r.end-r.start >= FrameOverhead }
 
-// fill reads until n bytes are in the buffer. Inside a frame, even an empty
-// buffer means that the rest of it is awaited.
+// fill reads until the buffer has n bytes. inside means that a frame has begun, even if the buffer is empty.
 func (r *frameReader) fill(n int, inside bool) error {
 	for r.end-r.start < n {
 		if r.start == r.end {
@@ -184,7 +179,7 @@ func (r *frameReader) fill(n int, inside bool) error {
 		got, err := r.read(r.buf[r.end:])
 		r.end += got
 		if got == room && len(r.buf) < maxReadBuffer {
-			// The peer sends more than fits: read more at once from now on.
+			// The read filled the buffer, so use a larger one.
 			grown := make([]byte, 2*len(r.buf))
 			r.end = copy(grown, r.buf[r.start:r.end])
 			r.start = 0
@@ -206,7 +201,7 @@ func (r *frameReader) body(n int) ([]byte, error) {
 		return nil, nil
 	}
 	if n <= len(r.buf) {
-		// Through the buffer, so that one read brings what follows as well.
+		// Read through the buffer, so that one system call also fetches the following frames.
 		if err := r.fill(n, true); err != nil {
 			return nil, cut(err)
 		}
@@ -252,7 +247,7 @@ func (r *frameReader) read(p []byte) (int, error) {
 	return n, err
 }
 
-// cut is err for a stream that ends inside a frame.
+// unexpectedEOF converts the error of a stream that ends inside a frame.
 func cut(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF

@@ -7,18 +7,18 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// ErrPeerSilent: the server owed an answer and said nothing for too long.
+// ErrPeerSilent is returned when a server with pending requests has sent nothing for too long.
 var ErrPeerSilent = errors.New("wire: no sign of life from the server")
 
-// armLocked starts keepAlive, which runs as long as answers are owed.
+// armLocked starts keepAlive, which runs as long as requests are in flight.
 func (c *Conn) armLocked() {
 	c.seen, c.written, c.pinged = c.in.received.Load(), c.out.written.Load(), false
 	c.bg.Add(1)
 	c.timer = time.AfterFunc(c.o.KeepAlive, c.keepAlive)
 }
 
-// keepAlive looks whether anything came since it looked last. While a large request is on its way
-// nothing can come: the server does not have all of it yet, and a ping stands behind it.
+// keepAlive checks whether any bytes have arrived since its last run. Progress in sending a large request counts too:
+// the server cannot respond before it has the whole request, and a ping would queue after it.
 func (c *Conn) keepAlive() {
 	c.mu.Lock()
 	if c.err != nil || c.inUse == 0 {

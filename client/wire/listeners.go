@@ -11,13 +11,13 @@ import (
 type Listeners struct {
 	mu     sync.Mutex
 	open   map[net.Listener]struct{} // guarded by mu
-	closed chan struct{}             // guarded by mu; nil: no listener has come yet
+	closed chan struct{}             // guarded by mu; nil before the first Serve
 	over   bool                      // guarded by mu
 	bg     sync.WaitGroup            // Serve loops
 }
 
-// Serve gives the connections of a listener to start, until Close, when it returns nil,
-// or until the listener fails. It closes the listener.
+// Serve passes a listener's connections to start. It returns nil after Close, or the listener's error. It closes the
+// listener.
 func (s *Listeners) Serve(l net.Listener, log Logger, start func(net.Conn)) error {
 	defer l.Close()
 	closed, ok := s.begin(l)
@@ -41,7 +41,7 @@ func (s *Listeners) Serve(l net.Listener, log Logger, start func(net.Conn)) erro
 		if !errors.As(err, &temporary) || !temporary.Temporary() {
 			return err
 		}
-		// Out of files, most likely: those we have go on, new ones wait.
+		// Probably out of file descriptors. Open connections continue, and new ones wait.
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 		log.Warn("accept failed", "error", err, "again_in", pause)
 		select {

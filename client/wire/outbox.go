@@ -12,44 +12,42 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// outbox is the sending half of a connection. Frames are appended to one
-// buffer; one goroutine at a time writes all that is there with one system
-// call, while the next frames gather in a second buffer:
+// outbox is the sending half of a connection. Frames are appended to one buffer. One goroutine at a time writes that
+// buffer with one system call, while further frames collect in a second buffer:
 //
 //	send, send, send → | queued | → | being written | → socket
 //
-// The writer is a goroutine of its own, so a sender never waits for a slow peer.
-// For the exception, see writeDirectly.
+// The writer is a separate goroutine, so a sender never blocks on a slow peer. For the exception, see writeDirectly.
 type outbox struct {
 	nc net.Conn
-	// failed is told once why nothing can be sent any more.
+	// failed is called once, with the error that ended the sending.
 	failed func(error)
 	// limit is how many bytes may be queued before senders wait.
 	limit int
-	all   *pressure // of all connections of a server; nil: of a client
+	all   *pressure // shared by a server's connections; nil in a client
 
 	mu     sync.Mutex
 	queued []byte // frames not yet taken for writing
 	spare  []byte // the other buffer, empty
 	busy   bool   // the writer is writing, or has been woken
 	err    error  // set once; nothing is sent after it
-	broken error  // of a direct write; the writer reports it
+	broken error  // the error of a direct write; the writer reports it
 	taken  uint64 // bytes ever taken for writing
 	added  uint64 // bytes ever appended
 	held   int    // bytes in the two buffers, written or not
 	room   chan struct{}
-	idle   chan struct{} // closed when nothing is queued any more; nil: nobody asks
+	idle   chan struct{} // closed when the queue is empty; nil without a waiter
 
 	wake chan struct{} // one signal to the writer
 	stop chan struct{} // closed by fail
 
-	// For a watcher that looks for a peer that does not read.
+	// These let the watchdog detect a peer that does not read.
 	written atomic.Uint64 // bytes ever written
 	backlog atomic.Int64  // bytes appended and not yet written
 }
 
-// pressure is what waits to be sent on all connections together. Past its
-// bound no connection may queue more than pressedLimit.
+// sendBudget counts the bytes that wait to be sent on all connections of a server. Above max, no connection may queue
+// more than reducedQueueLimit.
 type pressure struct {
 	bytes atomic.Int64
 	max   int64
@@ -69,7 +67,7 @@ func (o *outbox) limitNow() int {
 	return o.limit
 }
 
-// count adds to what waits to be sent, or takes off.
+// addBacklog adds to the bytes that wait to be sent. A negative number subtracts.
 func (o *outbox) count(bytes int) {
 	o.backlog.Add(int64(bytes))
 	if o.all != nil {
@@ -77,7 +75,7 @@ func (o *outbox) count(bytes int) {
 	}
 }
 
-// holdLocked adds to what the buffers hold, or subtracts. After a failure they count as empty.
+// addBufferedLocked adds to the bytes in the buffers, or subtracts. After a failure they count as empty.
 func (o *outbox) holdLocked(bytes int) {
 	if o.all == nil || o.err != nil {
 		return
@@ -86,7 +84,7 @@ func (o *outbox) holdLocked(bytes int) {
 	o.all.buffered.Add(int64(bytes))
 }
 
-// keepBuffer is how large a write buffer is kept after use.
+// keepBuffer is the capacity of the largest write buffer that is reused.
 const keepBuffer = 256 << 10
 
 func newOutbox(nc net.Conn, limit int, failed func(error)) *outbox {
@@ -99,15 +97,15 @@ func newOutbox(nc net.Conn, limit int, failed func(error)) *outbox {
 	}
 }
 
-// outgoing is a frame to send. Its body is Body, or message, which is encoded
-// straight into the queue: a document is copied once on its way to the socket.
+// outgoing is a frame to send. Its body is Body, or else message, which is encoded directly into the queue so that a
+// document is copied only once.
 type outgoing struct {
 	Frame
 	message api.Message
-	most    int   // largest frame that may be sent; 0: whatever
-	hold    bool  // flush will send it
+	most    int   // largest frame that may be sent; 0: no limit
+	hold    bool  // the frame is not written before flush
 	size    int   // of the frame, once it was queued or found too large
-	tape    *tape // keeps a copy of the body; nil: nobody does
+	tape    *tape // records a copy of the body; may be nil
 }
 
 var errTooLarge = errors.New("frame too large")
@@ -123,7 +121,7 @@ func (f *outgoing) appendTo(dst []byte) []byte {
 	return dst
 }
 
-// hint is about how many bytes a frame's body has.
+// sizeHint estimates the size of the frame's body.
 func (f *outgoing) hint() int {
 	if f.message == nil {
 		return len(f.Body)
@@ -131,15 +129,15 @@ func (f *outgoing) hint() int {
 	return api.SizeHint(f.message)
 }
 
-// send queues a frame, however much is queued already, and gives its start as
-// a position in the stream. An error says that the frame was not queued.
+// send queues a frame regardless of the queue limit, and returns its position in the stream. After an error the frame
+// was not queued.
 func (o *outbox) send(f *Frame) (start uint64, err error) {
 	start, _, err = o.put(&outgoing{Frame: *f}, 0)
 	return start, err
 }
 
-// offer is send for what may wait: if more than the limit is queued it gives
-// a channel to wait on before it is called again, and has queued nothing.
+// offer is like send, but respects the queue limit. If the queue is full, it queues nothing and returns a channel to
+// wait on before the next call.
 func (o *outbox) offer(f *outgoing) (start uint64, room <-chan struct{}, err error) {
 	return o.put(f, o.limitNow())
 }
@@ -187,7 +185,7 @@ func (o *outbox) put(f *outgoing, limit int) (start uint64, room <-chan struct{}
 	return start, nil, nil
 }
 
-// flush sends what was put on hold.
+// flush sends the frames that were queued with deferFlush.
 func (o *outbox) flush() {
 	o.mu.Lock()
 	if o.busy || o.err != nil || len(o.queued) == 0 {
@@ -218,7 +216,7 @@ func (o *outbox) recycleLocked(buf []byte) {
 	}
 }
 
-// restLocked ends the writing: nothing is queued.
+// setIdleLocked records that the queue is empty and no write is in progress.
 func (o *outbox) restLocked() {
 	o.busy = false
 	if o.idle != nil {
@@ -240,7 +238,7 @@ func (o *outbox) run() {
 		case <-o.stop:
 			return
 		}
-		// Whoever is ready to send now may do so first: one write for all.
+		// Yield, so that other runnable senders can add their frames to this write.
 		runtime.Gosched()
 		o.mu.Lock()
 		if err := o.broken; err != nil {
@@ -267,8 +265,8 @@ func (o *outbox) run() {
 	}
 }
 
-// writePiece is how much is written at once, so that a watcher sees progress.
-// A client looks more often (keepAlive), and its line may have one megabit a second.
+// writeChunk is how much is written at once, so that the watchdog sees progress. A client checks more often (see
+// keepAlive), and its link may be as slow as one megabit a second.
 const (
 	writePiece       = 256 << 10
 	clientWritePiece = 64 << 10
@@ -290,7 +288,7 @@ func (o *outbox) write(buf []byte) error {
 	return nil
 }
 
-// fail ends the sending for good. It does not close the connection.
+// fail ends the sending permanently. It does not close the connection.
 func (o *outbox) fail(err error) {
 	o.mu.Lock()
 	if o.err != nil {
@@ -312,15 +310,14 @@ func (o *outbox) fail(err error) {
 	o.failed(err)
 }
 
-// sent says that a frame that begins at start may have reached the peer.
+// sent reports whether a frame that begins at start may have reached the peer.
 func (o *outbox) sent(start uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.taken > start
 }
 
-// full gives a channel to wait on while there is more queued than the limit;
-// it is nil when there is room.
+// full returns a channel to wait on if the queue is at its limit, and otherwise nil.
 func (o *outbox) full() <-chan struct{} {
 	limit := o.limitNow()
 	if o.backlog.Load() < int64(limit) {
@@ -341,8 +338,8 @@ func (o *outbox) roomLocked() <-chan struct{} {
 	return o.room
 }
 
-// drained gives a channel that is closed when everything is written, or
-// nothing will be any more; nil when that is so now.
+// drained returns a channel that is closed when everything is written or the outbox fails. It returns nil if that is
+// already so.
 func (o *outbox) drained() <-chan struct{} {
 	o.mu.Lock()
 	defer o.mu.Unlock()

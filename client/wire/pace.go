@@ -6,40 +6,40 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// pace decides how many requests of one client are served at once. Small
-// answers cost next to nothing and are served as they come, up to the limit of
-// the connection. A request for a large one may take a megabyte of memory and
-// a millisecond of processor before the first byte is sent: a thousand of them
-// at once would stand in the way of every other client, while four keep any
-// line busy.
+// admissionQueue limits how many requests of one client run at once, by the size of their responses.
 //
-// The size of an answer is not known before it is made, so it is guessed from
-// those before it of the same kind on the same connection. Of the kinds that
-// read documents the guess begins high: a new connection is served eight of
-// them at a time until their answers have shown what they are.
+// The problem: a large response can take a megabyte of memory and a millisecond of CPU before its first byte is sent.
+// A thousand of them at once would starve other clients, while four are enough to saturate a link. Small responses
+// cost little, and need only the connection's limit.
 //
-// A request that takes long does so because it waits, for a leader or for news,
-// and not because it makes an answer: after a moment it counts no more, and
-// cannot keep those behind it from beginning.
+// The steps:
+//  1. Estimate the response's size from earlier responses of the same kind on this connection. For kinds that read
+//     documents the first estimate is high, so a new connection runs eight of them at a time.
+//  2. Start the request if its estimate fits admissionBudget. Otherwise queue it.
+//  3. Release the charge when the response is queued, or after two rounds without one. A slow request is waiting for
+//     a leader or for changes, not building a response, and must not block the queue.
 //
-// Guarded by session.mu.
+// Invariants: requests are admitted in order of arrival, and the budget never blocks the first minConcurrency
+// requests of a kind.
+//
+// It is guarded by session.mu.
 type pace struct {
-	waiting []*inFlight // not begun, in order
+	waiting []*inFlight // not started, in order of arrival
 	guess   [api.KindCancel]int64
 	running [api.KindCancel]int
-	charged int64 // guesses of what is running, together
+	charged int64 // sum of the estimates of running requests
 	round   uint32
 }
 
 const (
-	paceBudget  = 4 << 20   // guessed bytes of answers in the making
-	firstGuess  = 512 << 10 // of a kind that reads documents
-	smallGuess  = 1 << 10   // of any other
-	alwaysServe = 4         // of one kind, whatever is guessed
+	paceBudget  = 4 << 20   // estimated bytes of responses being built
+	firstGuess  = 512 << 10 // first estimate of a kind that reads documents
+	smallGuess  = 1 << 10   // first estimate of any other kind
+	alwaysServe = 4         // requests of one kind, whatever their estimate
 	paceRound   = 5 * time.Millisecond
 )
 
-// pacedAs is the kind whose answers are like those of k.
+// admissionClass returns the kind whose estimate applies to k.
 func pacedAs(k api.Kind) api.Kind {
 	if k == api.KindFind {
 		return api.KindScan
@@ -47,9 +47,8 @@ func pacedAs(k api.Kind) api.Kind {
 	return k
 }
 
-// admit says that r may begin now; otherwise it waits. Nothing begins while
-// earlier answers are not taken: a request that waits takes no memory, its
-// answer would.
+// admit reports whether r may start now, and otherwise queues it. Nothing starts while the client has unread
+// responses, because a queued request uses less memory than its response.
 func (p *pace) admit(r *inFlight, unread bool) bool {
 	if unread || len(p.waiting) > 0 || !p.fits(pacedAs(r.request.Kind)) {
 		p.waiting = append(p.waiting, r)
@@ -59,7 +58,7 @@ func (p *pace) admit(r *inFlight, unread bool) bool {
 	return true
 }
 
-// next is a request that waited and may begin now.
+// next dequeues and returns a request that may start now, or nil.
 func (p *pace) next() *inFlight {
 	if len(p.waiting) == 0 || !p.fits(pacedAs(p.waiting[0].request.Kind)) {
 		return nil
@@ -86,7 +85,7 @@ func (p *pace) guessed(k api.Kind) int64 {
 	return smallGuess
 }
 
-// began charges for a request. Nodes are not paced: their kinds are above.
+// began charges a request. Requests of other nodes, and kinds from api.KindCancel on, are exempt.
 func (p *pace) began(r *inFlight) {
 	k := pacedAs(r.request.Kind)
 	if k >= api.KindCancel || r.session.info.Peer {
@@ -103,8 +102,8 @@ func (p *pace) charge(r *inFlight) {
 	p.running[k]++
 }
 
-// made says that r's answer, or a part of it, is ready and waits for its
-// client: it holds memory, so r counts again if it has aged, and ages no more.
+// responseReady records that r's response, or a part of it, waits for the client. That holds memory, so r is charged
+// again if it has aged, and does not age any more.
 func (p *pace) made(r *inFlight) {
 	if pacedAs(r.request.Kind) >= api.KindCancel || r.session.info.Peer {
 		return
@@ -115,7 +114,7 @@ func (p *pace) made(r *inFlight) {
 	}
 }
 
-// ended gives back what began has charged and learns from the answer.
+// ended releases r's charge, and updates the estimate with the size of its response.
 func (p *pace) ended(r *inFlight) {
 	k := pacedAs(r.request.Kind)
 	if k >= api.KindCancel || r.session.info.Peer {
@@ -135,8 +134,8 @@ func (p *pace) giveBack(r *inFlight) {
 	r.charge = 0
 }
 
-// age begins a new round: what was begun before the last one, and has made
-// nothing yet, counts no more.
+// age begins a new round. It releases the charges of requests that started before the previous round and have no
+// response yet.
 func (p *pace) age(open map[uint64]*inFlight) {
 	p.round++
 	for _, r := range open {

@@ -7,26 +7,25 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// Answered is one request with its answer, as Server.Record gives it.
+// Answered is one request with its response, as Server.Record delivers it.
 type Answered struct {
 	Conn    *ConnInfo
 	Kind    api.Kind
 	Code    api.Code
 	Came    time.Time
 	Took    time.Duration
-	Request []byte   // the body; not to be changed
-	Answers [][]byte // the bodies of the answer's frames; none if the client was gone
+	Request []byte   // the body; read-only
+	Answers [][]byte // the bodies of the response's frames; none if the client was gone
 }
 
-// recording is what a server does with the requests that it answers.
+// recording holds the callbacks of Server.Record.
 type recording struct {
 	wants func(api.Kind) bool
 	keep  func(*Answered)
 }
 
-// Record has requests given to keep once they are answered: those of the kinds that are wanted and
-// that come from now on. keep must not wait. Without keep the recording ends; requests in service may
-// still be given to the old one.
+// Record passes each later request of a wanted kind to keep, once it has its response. keep must not block. A nil
+// keep ends the recording, but requests in flight may still be passed to the previous one.
 func (s *Server) Record(wants func(api.Kind) bool, keep func(*Answered)) {
 	if keep == nil {
 		s.recording.Store(nil)
@@ -35,17 +34,17 @@ func (s *Server) Record(wants func(api.Kind) bool, keep func(*Answered)) {
 	s.recording.Store(&recording{wants, keep})
 }
 
-// Recording says whether Record has begun a recording.
+// Recording reports whether Record has begun a recording.
 func (s *Server) Recording() bool { return s.recording.Load() != nil }
 
-// tape has one request recorded.
+// capture collects one recorded request and its response.
 type tape struct {
 	Answered
 	keep  func(*Answered)
 	ended bool
 }
 
-// tapeOf is nil for a request that is not recorded.
+// startCapture returns nil for a request that is not recorded.
 func (s *Server) tapeOf(f *Frame, conn *ConnInfo) *tape {
 	r := s.recording.Load()
 	if r == nil || !r.wants(f.Kind) {
@@ -54,7 +53,7 @@ func (s *Server) tapeOf(f *Frame, conn *ConnInfo) *tape {
 	return &tape{Answered: Answered{Conn: conn, Kind: f.Kind, Came: time.Now(), Request: f.Body}, keep: r.keep}
 }
 
-// failure is what a span says of an answer.
+// spanError returns the error text of a span for a response code.
 func failure(code api.Code) string {
 	if code == api.CodeOK {
 		return ""
@@ -62,8 +61,8 @@ func failure(code api.Code) string {
 	return code.String()
 }
 
-// answer notes a frame before the client can have it. So what the client asks next comes later, and a
-// recording that ends then has this request.
+// addFrame records a frame before the client can receive it. The client's next request is therefore recorded after
+// this one, and a recording that the client ends next includes this one.
 func (t *tape) answer(body []byte, last bool) {
 	t.Answers = append(t.Answers, bytes.Clone(body))
 	if last {
@@ -71,7 +70,7 @@ func (t *tape) answer(body []byte, last bool) {
 	}
 }
 
-// end gives the request away, once.
+// end delivers the recorded request, once.
 func (t *tape) end() {
 	if !t.ended {
 		t.ended, t.Took = true, time.Since(t.Came)

@@ -13,13 +13,11 @@ import (
 	"github.com/impossibledb/idb/client/trace"
 )
 
-// Handler answers requests. ServeWire runs in a goroutine of its own for each
-// request and answers through resp before it returns: Reply or Fail once, with
-// Sends before it for a streaming answer. Its context ends when the client
-// cancels, when the request's time is up, or when the connection is gone
-// (but see Finisher).
+// Handler serves requests. ServeWire runs in a separate goroutine for each request. Before it returns, it must call
+// Reply or Fail once, preceded by Send for a streaming response. Its context ends when the client cancels, the
+// request times out, or the connection ends (but see Finisher).
 //
-// The server does not recover from a panic. The handler knows whether it can go on after one.
+// The server does not recover from a panic, because only the handler knows whether it is safe to continue.
 type Handler interface {
 	ServeWire(ctx context.Context, req *Request, resp *Responder)
 }
@@ -32,35 +30,33 @@ func (f HandlerFunc) ServeWire(ctx context.Context, req *Request, resp *Responde
 	f(ctx, req, resp)
 }
 
-// Start says how a request is served.
+// Start selects how a request is served.
 type Start int
 
 // The ways to serve a request.
 const (
-	StartApart Start = iota // by ServeWire, in a goroutine of its own
-	StartHere               // by ServeWire, now, on the goroutine that reads the connection: it does not wait
-	StartTaken              // by StartWire, which has taken it
+	StartApart Start = iota // by ServeWire, in a separate goroutine
+	StartHere               // by ServeWire, on the goroutine that reads the connection; it must not block
+	StartTaken              // by StartWire, which has taken ownership of it
 )
 
-// Starter is a Handler that is asked how to serve each request.
+// Starter is a Handler that chooses how each request is served.
 //
-// Most requests wait for something that many wait for together. A goroutine for
-// each costs two switches per request; the Starter puts the request where it
-// waits, and one goroutine answers all that waited.
+// Most requests wait for an event that they share with many others. A goroutine for each costs two context switches
+// per request. A Starter instead queues the request at that event, and one goroutine responds to the whole queue.
 type Starter interface {
 	Handler
-	// StartWire runs on the goroutine that reads the connection, which takes no
-	// other request meanwhile: it must not wait. A request that it takes is
-	// answered once, by anyone at any time, through a Replies, or is given back
-	// by Handover. With any other answer it has done nothing.
+	// StartWire runs on the goroutine that reads the connection, and must not block. If it returns StartTaken, some
+	// goroutine must later respond once through a Replies, or call Handover. With any other result it must have had
+	// no effect.
 	StartWire(ctx context.Context, req *Request, resp *Responder) Start
 }
 
-// Ender is a Handler that is told when a connection has ended.
+// Ender is a Handler that is notified when a connection has ended.
 type Ender interface {
 	Handler
-	// EndWire runs once for every connection that had said hello, after its last
-	// request was served. The connection is closed when it returns at the latest.
+	// EndWire runs once for every connection that completed its hello, after its last request was served. The
+	// connection is closed by the time it returns.
 	EndWire(conn *ConnInfo)
 }
 
@@ -72,22 +68,19 @@ type Finisher interface {
 	Finishes(req *Request) bool
 }
 
-// Handover gives a request that StartWire has taken to ServeWire, in a
-// goroutine of its own.
+// Handover passes a request that StartWire has taken to ServeWire, in a separate goroutine.
 func (p *Responder) Handover() { p.r.session.server.workers.Run(task{r: p.r}) }
 
 // Spawn runs f in a goroutine of the server, which Close waits for. It is for
 // requests that StartWire has taken.
 func (p *Responder) Spawn(f func()) { p.r.session.server.workers.Run(task{f: f}) }
 
-// Replies answers requests that a Starter has taken, many at a time: what goes
-// to one connection is written to it at once, by Flush. The zero value is ready
-// for use. It is for one goroutine.
+// Replies batches the responses to requests that a Starter has taken. Flush writes those of each connection at once.
+// The zero value is ready for use. It is not safe for concurrent use.
 type Replies struct{ boxes []*outbox }
 
-// Reply answers a request for good and never waits. It is false if the client
-// is slow to take its answers, or must be refused this one, and nothing was done:
-// hand the request over.
+// Reply queues the final response without blocking. It does nothing and returns false if the client is slow to read
+// or cannot accept this response; call Handover then.
 func (rs *Replies) Reply(p *Responder, m api.Message) bool {
 	if p.fit(m) != nil {
 		return false
@@ -110,7 +103,7 @@ func (rs *Replies) Reply(p *Responder, m api.Message) bool {
 	return true
 }
 
-// Flush sends what was replied.
+// Flush sends the queued responses.
 func (rs *Replies) Flush() {
 	for i, o := range rs.boxes {
 		o.flush()
@@ -127,21 +120,21 @@ type Request struct {
 	Conn *ConnInfo
 }
 
-// ConnInfo is who is at the other end. It does not change after the hello, but for Near.
+// ConnInfo describes the other end of a connection. Only Near changes after the hello.
 type ConnInfo struct {
 	Remote string    // address
-	Conn   net.Conn  // as it was accepted; to ask who is there, not to read or write
+	Conn   net.Conn  // as accepted; only to identify the peer, not to read or write
 	Hello  api.Hello // of a client
 	Peer   bool      // another node, by api.KindPeerHello
-	// Version is the protocol's that a client speaks; 0: it is a node.
+	// Version is the client's protocol version, or 0 for a node.
 	Version uint32
-	// Identity is what the hello functions want to remember of this peer.
+	// Identity is set by the hello functions, for their own use.
 	Identity any
 
 	near atomic.Pointer[string]
 }
 
-// Near is the node that answers the client fastest, by its own word; "" if it has said nothing.
+// Near returns the node that the client has reported as its nearest, or "".
 func (c *ConnInfo) Near() string {
 	if n := c.near.Load(); n != nil {
 		return *n
@@ -152,43 +145,41 @@ func (c *ConnInfo) Near() string {
 // maxNear bounds the name of a node in a ping.
 const maxNear = 64
 
-// ErrAnswered: the request already has its last answer.
+// ErrAnswered is returned if the request already has its final response.
 var ErrAnswered = errors.New("wire: the request is already answered")
 
-// inFlight is a request being served: the request, its context and its
-// responder in one piece of memory.
+// inFlight is a request being served. It holds the request, its context and its responder in one allocation.
 type inFlight struct {
 	request   Request
 	responder Responder
 	lifetime  lifetime
 	session   *session
-	started   time.Time // zero: nobody observes
-	charge    int64     // see pace
-	round     uint32    // of pace, when it was begun
-	made      bool      // an answer waits for its client; guarded by session.mu
-	largest   int       // frame of the answer, without its head
+	started   time.Time // zero without ServerOptions.Observe
+	charge    int64     // see admissionQueue
+	round     uint32    // the admission round in which it started
+	made      bool      // a response waits for the client; guarded by session.mu
+	largest   int       // size of the largest frame of the response
 	tape      *tape     // nil: the request is not recorded
 }
 
-// Responder answers one request. It is for one goroutine at a time and must
-// not be used after ServeWire has returned.
+// Responder sends the response to one request. It is not safe for concurrent use, and must not be used after
+// ServeWire has returned.
 type Responder struct {
 	r        *inFlight
 	answered bool
-	code     api.Code // of the last answer
+	code     api.Code // of the final response
 	bytes    int
 }
 
-// Reply sends the last answer. The body is copied. It waits while the client
-// is slow to take earlier answers. When too many bytes wait like this the
-// answer is given up: the client is refused with Overloaded or OutcomeUnknown
-// instead, and the error is that refusal.
+// Reply sends the final response. The body is copied. It blocks while the client is slow to read earlier responses.
+// If too many bytes are blocked like this, it discards the response, sends Overloaded or OutcomeUnknown instead, and
+// returns that error.
 func (p *Responder) Reply(body []byte) error {
 	return p.finish(outgoing{Frame: Frame{Flags: FlagResponse, Body: body}}, api.CodeOK)
 }
 
-// ReplyMessage is Reply with a message; nil is an empty body. For a client of
-// protocol 1 the message is changed, or refused in its place.
+// ReplyMessage is like Reply with a message; nil is an empty body. For a client of protocol 1 it converts the
+// message, or sends an error if that is impossible.
 func (p *Responder) ReplyMessage(m api.Message) error {
 	if refusal := p.fit(m); refusal != nil {
 		return p.Fail(refusal)
@@ -196,20 +187,19 @@ func (p *Responder) ReplyMessage(m api.Message) error {
 	return p.finish(outgoing{Frame: Frame{Flags: FlagResponse}, message: m}, api.CodeOK)
 }
 
-// Fail sends a refusal as the last answer.
+// Fail sends an error as the final response.
 func (p *Responder) Fail(refusal *api.Error) error {
 	return p.finish(outgoing{Frame: Frame{Flags: FlagResponse | FlagError}, message: refusal}, refusal.Code)
 }
 
-// Send sends a part of a streaming answer, more follow. The body is copied.
-// It waits while the client is slow to take earlier answers; the error is the
-// context's, a refusal to Fail with when too many bytes wait like this or the
-// part is too large, or it says that the connection is gone.
+// Send sends a part of a streaming response. The body is copied. It blocks while the client is slow to read earlier
+// responses. It returns the context's error, the connection's, or an *api.Error to pass to Fail if too many bytes are
+// blocked or the part is too large.
 func (p *Responder) Send(body []byte) error {
 	return p.part(outgoing{Frame: Frame{Flags: FlagResponse | FlagMore, Body: body}})
 }
 
-// SendMessage is Send with a message, which may be changed as by ReplyMessage.
+// SendMessage is like Send with a message, which may be converted as by ReplyMessage.
 func (p *Responder) SendMessage(m api.Message) error {
 	if refusal := p.fit(m); refusal != nil {
 		return refusal
@@ -217,7 +207,7 @@ func (p *Responder) SendMessage(m api.Message) error {
 	return p.part(outgoing{Frame: Frame{Flags: FlagResponse | FlagMore}, message: m})
 }
 
-// Answered says that the last answer was given.
+// Answered reports whether the final response was sent.
 func (p *Responder) Answered() bool { return p.answered }
 
 func (p *Responder) part(f outgoing) error {
@@ -227,7 +217,7 @@ func (p *Responder) part(f outgoing) error {
 	return p.send(f)
 }
 
-// fit changes an answer to what its client can read, or says why there is none.
+// fit converts a response to the client's protocol version, or returns why it cannot.
 func (p *Responder) fit(m api.Message) *api.Error {
 	if m == nil || p.r.session.info.Version != 1 {
 		return nil
@@ -252,7 +242,7 @@ func (p *Responder) send(f outgoing) error {
 	s := p.r.session
 	f.Kind, f.Request, f.most = p.r.request.Kind, p.r.request.ID, s.answerLimit()
 	last := f.Flags&FlagMore == 0
-	var ended <-chan struct{} // a last answer is sent also when the time is up
+	var ended <-chan struct{} // a final response is sent even after the timeout
 	for {
 		room, err := s.answer(p.r, &f, last)
 		if err == errTooLarge {
@@ -284,9 +274,8 @@ func (p *Responder) send(f outgoing) error {
 	}
 }
 
-// shed gives up an answer because too many wait for a client that does not
-// take them. A refusal goes out in its place, at once and past every limit: it
-// is small, and who would wait here would keep the large answer in memory.
+// shed discards a response because too many are blocked. It sends an error instead, regardless of the limits: the
+// error is small, and waiting would keep the large response in memory.
 func (p *Responder) shed(last bool) error {
 	cause, advice := "the answers before it are not read", "read them, then ask again"
 	if p.r.session.out.backlog.Load() == 0 {
@@ -305,15 +294,14 @@ func (p *Responder) shed(last bool) error {
 	return refusal
 }
 
-// lifetime is a request's context. It costs nothing until someone waits on
-// it: the channel is made by the first Done, and deadlines are kept by one
-// timer per connection (session.expire).
+// requestContext is a request's context. It costs nothing until it is waited on: the first Done makes the channel,
+// and one timer per connection handles all deadlines (session.expire).
 type lifetime struct {
 	deadline time.Time   // zero: none
 	span     *trace.Span // nil: the request is not traced
 
 	mu    sync.Mutex
-	done  chan struct{} // nil: nobody has asked
+	done  chan struct{} // nil before the first Done
 	err   error
 	after map[*afterFunc]struct{}
 }
@@ -322,7 +310,7 @@ type afterFunc struct{ f func() }
 
 var _ context.Context = (*lifetime)(nil)
 
-// Deadline is when the request's time is up.
+// Deadline returns when the request times out.
 func (l *lifetime) Deadline() (time.Time, bool) { return l.deadline, !l.deadline.IsZero() }
 
 // Done is closed when the request ends.
@@ -338,14 +326,14 @@ func (l *lifetime) Done() <-chan struct{} {
 	return l.done
 }
 
-// Err is why it ended.
+// Err returns why the request ended.
 func (l *lifetime) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.err
 }
 
-// Value has the request's span.
+// Value returns the request's span for trace.Key.
 func (l *lifetime) Value(key any) any {
 	if l.span != nil && key == (trace.Key{}) {
 		return l.span

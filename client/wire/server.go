@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/client/workers"
 )
 
-// Logger is what the server needs of the house's logger.
+// Logger is the subset of hclog.Logger that the server uses.
 type Logger interface {
 	Debug(event string, facts ...any)
 	Warn(event string, facts ...any)
@@ -28,82 +28,71 @@ func (noLogger) Warn(string, ...any)  {}
 
 // ServerOptions are the settings of a server.
 type ServerOptions struct {
-	// Handler answers every request but hellos and pings.
+	// Handler serves every request except hellos and pings.
 	Handler Handler
-	// Hello accepts a client, or refuses it. Magic and protocol version have
-	// been checked. Version in its reply is the newest protocol that may be
-	// chosen; what it leaves empty of that and the limits is filled in. Nil:
-	// clients are not served here.
+	// Hello accepts or rejects a client whose magic and protocol version are valid. Version in its reply is the
+	// newest protocol that may be chosen. The server fills in an empty version and empty limits. If Hello is nil,
+	// clients are rejected.
 	Hello func(*ConnInfo, *api.Hello) (api.HelloReply, *api.Error)
-	// PeerHello accepts another node by the body of its api.KindPeerHello, or
-	// refuses it; the answer's body is its own affair. Nil: this is no peer
-	// port, and peer kinds are refused.
+	// PeerHello accepts or rejects another node by the body of its api.KindPeerHello, and returns the body of the
+	// response. If it is nil, this is not a peer port, and peer requests are rejected.
 	PeerHello func(*ConnInfo, []byte) ([]byte, *api.Error)
-	// Stranger says that the client of a connection still has to log in. It may send only small
-	// frames, and is dropped after LoginTimeout. Nil: nobody has to log in.
+	// Stranger reports whether a connection's client has yet to log in. Such a client may send only small frames, and
+	// is dropped after LoginTimeout. If it is nil, no login is required.
 	Stranger func(*ConnInfo) bool
 	Logger   Logger
 
-	// MaxConns is how many connections there may be; more are refused with
-	// TooManyConns. Zero means 4096.
+	// MaxConns limits the connections; further ones are rejected with TooManyConns. Zero means 4096.
 	MaxConns int
-	// MaxRefused is how many connections beyond MaxConns are kept for up to a
-	// second, to tell them why they are refused; what comes on top is closed
-	// without a word. Zero means an eighth of MaxConns, and 16.
+	// MaxRefused is how many connections beyond MaxConns are kept for up to a second to receive that error. Further
+	// ones are closed without it. Zero means an eighth of MaxConns, plus 16.
 	MaxRefused int
-	// MaxInFlight is how many requests one connection may have in service;
-	// more are refused with TooManyRequests. Zero means MaxInFlight.
+	// MaxInFlight limits the requests in flight on one connection; further ones are rejected with TooManyRequests.
+	// Zero means api.MaxInFlight.
 	MaxInFlight int
-	// MaxRequests is how many requests all connections together may have in
-	// service; more are refused with Overloaded. Zero means 65536.
+	// MaxRequests limits the requests in flight on all connections; further ones are rejected with Overloaded. Zero
+	// means 65536.
 	MaxRequests int
 	// MaxFrame is the largest frame accepted, in bytes. Zero means api.MaxFrameBytes.
 	MaxFrame int
-	// MaxQueued is how many bytes of answers wait on one connection for a slow
-	// client before its handlers and its reading wait. Zero means 512 KiB.
+	// MaxQueued is how many bytes of responses a connection queues for a slow client before its handlers and its
+	// reader block. Zero means 512 KiB.
 	MaxQueued int
-	// MaxConnBytes bounds the request bodies that one connection has in
-	// service; past it no new frames are read from it. Zero means 32 MiB.
+	// MaxConnBytes limits the request bodies in flight on one connection. Above it, no frames are read from the
+	// connection. Zero means 32 MiB.
 	MaxConnBytes int64
-	// MaxRequestBytes bounds those of all connections together; past it no new
-	// frames are read from connections that have more than 256 KiB in service,
-	// nor any frame of a client that is larger than that.
-	// Zero means 256 MiB.
+	// MaxRequestBytes limits those of all connections. Above it, no frames are read from connections with more than
+	// 256 KiB in flight, and no client frame above that size is read. Zero means 256 MiB.
 	MaxRequestBytes int64
-	// MaxConnAnswerBytes bounds the answers that are ready and wait, beyond
-	// MaxQueued, for the client of one connection; past it further ones are
-	// given up. Too little hurts clients that ask for much at once. Zero means
-	// 32 MiB.
+	// MaxConnAnswerBytes limits the finished responses of one connection that wait beyond MaxQueued. Further ones are
+	// discarded. Too little hurts clients that request much at once. Zero means 32 MiB.
 	MaxConnAnswerBytes int64
-	// MaxAnswerBytes bounds the answers that wait on all connections together.
-	// Past half of it the patience with clients that do not read is one second
-	// instead of StallTimeout; past all of it connections queue 64 KiB instead
-	// of MaxQueued, and those with more than 1 MiB waiting beyond that have
-	// further answers given up. Past four times as much in their buffers, a
-	// response above 64 KiB waits in the same way. Zero means 64 MiB.
+	// MaxAnswerBytes limits the responses that wait on all connections. Zero means 64 MiB.
+	//   - Above half of it, a client that does not read is dropped after one second instead of StallTimeout.
+	//   - Above all of it, connections queue 64 KiB instead of MaxQueued, and those with more than 1 MiB waiting
+	//     beyond that have further responses discarded.
+	//   - Above four times as much in the buffers, a response larger than 64 KiB waits in the same way.
 	MaxAnswerBytes int64
 
-	// HelloTimeout is how long a new connection may take to say hello. Zero
-	// means 5s.
+	// HelloTimeout is how long a new connection may take to send its hello. Zero means 5s.
 	HelloTimeout time.Duration
 	// LoginTimeout is how long a client may take to log in. Zero means 30s.
 	LoginTimeout time.Duration
-	// StallTimeout is how long a peer may stand still in the middle of a frame,
-	// its own or ours, before it is dropped. Zero means 10s.
+	// StallTimeout is how long a peer may make no progress in sending or reading a frame before it is dropped. Zero
+	// means 10s.
 	StallTimeout time.Duration
-	// FrameTimeout is how long a peer may take for one whole frame, or to read
-	// all that was queued when it fell behind. Too short drops honest peers on
-	// thin lines; too long lets dribbling ones hold memory. Zero means 60s.
+	// FrameTimeout is how long a peer may take to send one frame, or to read all that was queued when it fell behind.
+	// Too short drops peers on slow links; too long lets very slow ones hold memory. Zero means 60s.
 	FrameTimeout time.Duration
 
-	// Trace begins a span for a request, whose parent its client may have named. nil: nobody traces.
-	// So may it answer, for this request.
+	// Trace begins a span for a request, as a child of the client's span if there is one. It returns nil for a
+	// request that is not traced. If Trace is nil, no request is.
 	Trace func(f *Frame, conn *ConnInfo) *trace.Span
-	// Observe is told of every answered request; nil: no time is measured.
+	// Observe is called for every completed request. If it is nil, no time is measured.
 	Observe func(Observation)
 }
 
-// Observation is one answered request.
+// Observation describes one completed request.
 type Observation struct {
 	Kind     api.Kind
 	Code     api.Code
@@ -111,7 +100,7 @@ type Observation struct {
 	Client   string        // the name in the client's hello
 	Took     time.Duration // in the handler
 	BytesIn  int           // of the request's body
-	BytesOut int           // of the answer's bodies
+	BytesOut int           // of the response's bodies
 }
 
 func (o ServerOptions) withDefaults() ServerOptions {
@@ -156,13 +145,11 @@ func (o ServerOptions) withDefaults() ServerOptions {
 	return o
 }
 
-// Server serves connections. Each has two goroutines, one that reads and one
-// that writes; requests are served by goroutines that the connections share.
-// One more looks over all connections for peers that stand still, so that no
-// timer is touched on the way of a request.
+// Server serves connections. Each has a reading and a writing goroutine, and requests run in a shared pool of
+// goroutines. One watchdog goroutine checks all connections for stalled peers, so that a request touches no timer.
 //
-// Life of a server: NewServer, Serve on one or more listeners (or ServeConn),
-// Drain and FinishWrites to let go of the work in hand, Close.
+// Life of a server: NewServer; Serve on one or more listeners, or ServeConn; Drain and FinishWrites to complete the
+// requests in flight; Close.
 type Server struct {
 	o        ServerOptions
 	starter  Starter  // the handler, if it is one
@@ -170,12 +157,12 @@ type Server struct {
 	finisher Finisher // the handler, if it is one
 	workers  *workers.Pool[task]
 
-	requestBytes atomic.Int64  // bodies in service
+	requestBytes atomic.Int64  // bodies in flight
 	turn         chan struct{} // holds a token while no large frame waits for requestBytes to fall
-	answers      pressure      // bytes of answers that wait for their clients
-	inFlight     atomic.Int64  // requests in service
+	answers      pressure      // bytes of responses that wait for their clients
+	inFlight     atomic.Int64  // requests in flight
 	accepted     atomic.Uint64 // connections ever
-	dropped      atomic.Uint64 // connections ended by us
+	dropped      atomic.Uint64 // connections that the server ended
 	refused      atomic.Uint64 // connections beyond MaxConns
 	offers       atomic.Uint64 // how often Hello's choice has changed
 	recording    atomic.Pointer[recording]
@@ -186,10 +173,10 @@ type Server struct {
 	sessions map[*session]struct{}
 	closed   bool
 	draining atomic.Bool
-	quiet    chan struct{} // closed when the last request ends; nil: nobody waits
+	quiet    chan struct{} // closed when the last request ends; nil without a waiter
 
 	stop chan struct{}
-	bg   sync.WaitGroup // sessions and the watcher
+	bg   sync.WaitGroup // sessions and the watchdog
 }
 
 // NewServer makes a server. It must be closed.
@@ -211,7 +198,7 @@ func NewServer(o ServerOptions) *Server {
 	return s
 }
 
-// ErrServerClosed: Serve or ServeConn after Close or Drain.
+// ErrServerClosed is returned by Serve and ServeConn after Close or Drain.
 var ErrServerClosed = errors.New("wire: server closed")
 
 // Serve accepts connections until the server is closed or drained, when it
@@ -230,7 +217,7 @@ func (s *Server) ServeConn(nc net.Conn) error {
 	return nil
 }
 
-// start begins a session. It gives nil if the server takes none.
+// start begins a session. It returns nil if the server closes the connection instead.
 func (s *Server) start(nc net.Conn) (ended <-chan struct{}) {
 	ss := newSession(s, nc)
 	s.mu.Lock()
@@ -239,8 +226,7 @@ func (s *Server) start(nc net.Conn) (ended <-chan struct{}) {
 		_ = nc.Close()
 		return nil
 	}
-	// One too many is told so, which takes a session for a moment; a flood of
-	// them is not.
+	// A connection over the limit gets a short session to receive the error, unless there are MaxRefused of those.
 	ss.tooMany = len(s.sessions) >= s.o.MaxConns
 	if ss.tooMany {
 		s.refused.Add(1)
@@ -265,8 +251,8 @@ func (s *Server) start(nc net.Conn) (ended <-chan struct{}) {
 	return ss.ended
 }
 
-// Drain stops accepting connections and refuses new requests with
-// ShuttingDown, and waits until those in service are answered, or for ctx.
+// Drain stops accepting connections, and rejects new requests with ShuttingDown. It waits until the requests in
+// flight have their responses, or until ctx ends.
 func (s *Server) Drain(ctx context.Context) error {
 	s.mu.Lock()
 	s.draining.Store(true)
@@ -289,7 +275,7 @@ func (s *Server) Drain(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-	// The answers are queued; let them out.
+	// Wait until the queued responses are written.
 	for _, ss := range s.open() {
 		drained := ss.out.drained()
 		if drained == nil {
@@ -307,7 +293,7 @@ func (s *Server) Drain(ctx context.Context) error {
 // finishPoll is how often FinishWrites checks for running writes.
 const finishPoll = 20 * time.Millisecond
 
-// FinishWrites waits until no write of a Finisher is in service, or for ctx. Call it after Drain.
+// FinishWrites waits until no write of a Finisher is in flight, or until ctx ends. Call it after Drain.
 func (s *Server) FinishWrites(ctx context.Context) error {
 	poll := time.NewTicker(finishPoll)
 	defer poll.Stop()
@@ -328,12 +314,12 @@ func (s *Server) FinishWrites(ctx context.Context) error {
 	return nil
 }
 
-// Dismiss ends the connections so that every client knows what became of its requests. It
-// cancels those that are still in service, and waits for their answers. Then it sends
-// ShuttingDown with request ID 0: no request without an answer was begun. It returns when the
-// clients have closed their connections, or when ctx ends. Call it between Drain and Close.
+// Dismiss ends the connections so that every client knows the outcome of its requests. It cancels the requests in
+// flight and waits for their responses. Then it sends ShuttingDown with request ID 0, which means that no request
+// without a response was started. It returns when the clients have closed their connections, or when ctx ends. Call
+// it between Drain and Close.
 //
-// Close alone leaves a client in doubt about the requests that were on their way.
+// After Close alone, a client cannot know the outcome of the requests that were in flight.
 func (s *Server) Dismiss(ctx context.Context) error {
 	for _, ss := range s.open() {
 		ss.cancelAll()
@@ -357,7 +343,7 @@ func (s *Server) Dismiss(ctx context.Context) error {
 	return nil
 }
 
-// Clients lists the open connections of clients that have said hello.
+// Clients lists the open connections of clients that have completed their hello.
 func (s *Server) Clients() (all []*ConnInfo) {
 	for _, ss := range s.open() {
 		if ss.greeted.Load() && !ss.info.Peer {
@@ -374,9 +360,8 @@ func (s *Server) open() []*session {
 	return slices.Collect(maps.Keys(s.sessions))
 }
 
-// Renegotiate ends the connections for which Hello chose an older protocol than
-// both sides know. Their clients connect again, and repeat what was in service.
-// Call it when Hello chooses a newer one from now on.
+// Renegotiate ends the connections for which Hello chose an older protocol than both sides know. Their clients
+// reconnect, and retry the requests that were in flight. Call it when Hello begins to choose a newer protocol.
 func (s *Server) Renegotiate() {
 	s.offers.Add(1)
 	for _, ss := range s.open() {
@@ -386,8 +371,8 @@ func (s *Server) Renegotiate() {
 	}
 }
 
-// Close ends every connection, cancels the requests in service and waits for
-// their handlers and for every goroutine of the server.
+// Close ends every connection, cancels the requests in flight, and waits for their handlers and for every goroutine
+// of the server.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	if !s.closed {
@@ -405,19 +390,19 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// ServerStats is a server's state in numbers.
+// ServerStats has a server's counters.
 type ServerStats struct {
 	Conns        int
 	Accepted     uint64 // connections ever
-	Dropped      uint64 // connections that broke a rule or stood still
+	Dropped      uint64 // connections that violated the protocol or stalled
 	Refused      uint64 // connections beyond the limit
 	MaxConns     int    // the limit
-	InFlight     int64  // requests in service
+	InFlight     int64  // requests in flight
 	RequestBytes int64  // their bodies
-	AnswerBytes  int64  // answers that wait for their clients
+	AnswerBytes  int64  // responses that wait for their clients
 }
 
-// Stats gives the server's numbers.
+// Stats returns the server's counters.
 func (s *Server) Stats() ServerStats {
 	st := ServerStats{
 		Accepted:     s.accepted.Load(),
@@ -434,7 +419,7 @@ func (s *Server) Stats() ServerStats {
 	return st
 }
 
-// watch looks at every connection a few times per timeout.
+// watch is the watchdog. It checks every connection a few times per timeout.
 func (s *Server) watch() {
 	period := min(s.o.HelloTimeout, s.o.StallTimeout, 4*time.Second) / 4
 	ticks := time.NewTicker(max(period, time.Millisecond))
@@ -492,7 +477,7 @@ func (s *Server) finished(bytes int) {
 	}
 }
 
-// task is a request to serve, or something else to do.
+// task is a request to serve, or a function to run.
 type task struct {
 	r *inFlight
 	f func()

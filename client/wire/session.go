@@ -17,11 +17,11 @@ import (
 
 // session is the server's side of one connection.
 //
-// Life of a session: hello, requests, and either the peer goes (end), or it
-// breaks a rule and is told so (refuse), or it stands still (drop).
+// Life of a session: the hello, then requests, until the peer disconnects (end), violates the protocol (rejectConn)
+// or stalls (drop).
 //
-// Invariant: a request is in open from its arrival until just before its last
-// answer is queued, so that a client that has the answer can use the ID again.
+// Invariant: a request is in open from its arrival until just before its final response is queued, so a client that
+// has the response can reuse the ID.
 type session struct {
 	server *Server
 	nc     net.Conn
@@ -30,7 +30,7 @@ type session struct {
 	info   ConnInfo
 	older  atomic.Bool // Hello chose an older protocol than both sides know
 
-	tooMany bool // over MaxConns: refuse it
+	tooMany bool // over MaxConns: reject it
 	began   time.Time
 
 	reserved int64 // for the frame that is being read; owned by the reading goroutine
@@ -38,27 +38,27 @@ type session struct {
 	mu       sync.Mutex
 	open     map[uint64]*inFlight
 	pace     pace
-	feeding  bool        // a goroutine waits to begin what waits
+	feeding  bool        // a goroutine is starting the queued requests
 	err      error       // set once: why the connection ends
 	expiry   *time.Timer // of the earliest deadline; nil: never armed
 	expireAt time.Time   // when expiry fires; zero: it is not armed
 
 	greeted  atomic.Bool
-	bytes    atomic.Int64  // of requests in service
-	waiting  atomic.Int64  // bytes of answers whose handlers wait for room
-	heldBack atomic.Bool   // the reading waits for freed
+	bytes    atomic.Int64  // of requests in flight
+	waiting  atomic.Int64  // of responses whose handlers wait for the outbox
+	heldBack atomic.Bool   // the reader waits for freed
 	freed    chan struct{} // one signal that bytes has fallen
 
 	gone    chan struct{}  // closed with err
-	ended   chan struct{}  // closed when everything of the session is over
+	ended   chan struct{}  // closed when all goroutines of the session have ended
 	serving sync.WaitGroup // requests
 	bg      sync.WaitGroup // the writer, the expiry timer while armed
 
-	// What the watcher saw last; its own.
+	// progress is owned by the watchdog.
 	watch watched
 }
 
-// maxHello is the largest first frame: a stranger gets no more memory.
+// maxHello is the largest first frame. It limits the memory of an unidentified peer.
 const maxHello = 16 << 10
 
 func newSession(s *Server, nc net.Conn) *session {
@@ -101,10 +101,10 @@ func (ss *session) run() {
 		ss.server.ender.EndWire(&ss.info)
 	}
 	ss.bg.Wait()
-	ss.out.count(-int(ss.out.backlog.Load())) // nobody will read it
+	ss.out.count(-int(ss.out.backlog.Load())) // it will never be sent
 }
 
-// refusedError ends a connection with a word to the peer.
+// rejectionError ends a connection after sending an error to the peer.
 type refusedError struct {
 	kind    api.Kind
 	request uint64
@@ -168,7 +168,7 @@ func (ss *session) next(f *Frame) error {
 	return nil
 }
 
-// hello answers the first frame.
+// hello responds to the first frame.
 func (ss *session) hello(f *Frame) error {
 	o := &ss.server.o
 	var body []byte
@@ -233,7 +233,7 @@ func (ss *session) clientHello(body []byte) ([]byte, *api.Error) {
 	return reply.AppendTo(nil), nil
 }
 
-// take starts a request, or answers what needs no handler.
+// handleFrame starts a request, or responds itself to one that needs no handler.
 func (ss *session) take(f *Frame) error {
 	switch {
 	case f.Kind == api.KindPing:
@@ -252,7 +252,7 @@ func (ss *session) take(f *Frame) error {
 	case f.Kind.Peer() && !ss.info.Peer:
 		return ss.turnDown(f, api.Refuse(api.CodeUnsupported, "request: kind %s is for nodes only", f.Kind))
 	}
-	// Counted first, then asked: Drain sees this request, or it sees Drain.
+	// Count the request before checking draining. Either Drain then sees the request, or the request sees Drain.
 	ss.bytes.Add(int64(len(f.Body)))
 	ss.server.began(len(f.Body))
 	if ss.server.draining.Load() {
@@ -312,7 +312,7 @@ func (ss *session) take(f *Frame) error {
 	return nil
 }
 
-// begin has r served. It does not wait.
+// begin starts to serve r. It does not block.
 func (ss *session) begin(r *inFlight) {
 	s := ss.server
 	how := StartApart
@@ -328,7 +328,7 @@ func (ss *session) begin(r *inFlight) {
 	}
 }
 
-// turnDown refuses one request; the connection goes on.
+// rejectRequest rejects one request, and keeps the connection.
 func (ss *session) turnDown(f *Frame, refusal *api.Error) error {
 	if ss.server.o.Observe != nil {
 		ss.server.o.Observe(Observation{Kind: f.Kind, Code: refusal.Code, Peer: ss.info.Peer, Client: ss.info.Hello.Client, BytesIn: len(f.Body)})
@@ -337,7 +337,7 @@ func (ss *session) turnDown(f *Frame, refusal *api.Error) error {
 	return err
 }
 
-// serve runs the handler; in a worker's goroutine.
+// serve runs the handler, and makes sure that the request gets a response.
 func (ss *session) serve(r *inFlight) {
 	s := ss.server
 	s.o.Handler.ServeWire(&r.lifetime, &r.request, &r.responder)
@@ -351,7 +351,7 @@ func (ss *session) serve(r *inFlight) {
 	ss.complete(r)
 }
 
-// complete ends an answered request.
+// complete releases a request that has its final response.
 func (ss *session) complete(r *inFlight) {
 	s := ss.server
 	r.lifetime.end(context.Canceled)
@@ -371,8 +371,8 @@ func (ss *session) complete(r *inFlight) {
 	ss.serving.Done()
 }
 
-// answer queues a frame of an answer, or gives a channel to wait on first. The
-// last one ends the request: before it can arrive, its ID is free.
+// queueResponse queues a frame of a response, or returns a channel to wait on first. It frees the request's ID before
+// the last frame can arrive.
 func (ss *session) answer(r *inFlight, f *outgoing, last bool) (room <-chan struct{}, err error) {
 	if room := ss.out.full(); room != nil {
 		return room, nil
@@ -390,7 +390,7 @@ func (ss *session) answer(r *inFlight, f *outgoing, last bool) (room <-chan stru
 	case err == errTooLarge:
 		if last {
 			ss.mu.Lock()
-			ss.open[r.request.ID] = r // a refusal follows
+			ss.open[r.request.ID] = r // an error frame follows
 			ss.mu.Unlock()
 		}
 		return nil, err
@@ -399,7 +399,7 @@ func (ss *session) answer(r *inFlight, f *outgoing, last bool) (room <-chan stru
 	case room != nil && !last:
 	case room != nil:
 		ss.mu.Lock()
-		ss.open[r.request.ID] = r // not answered yet after all
+		ss.open[r.request.ID] = r // the frame was not queued
 		ss.mu.Unlock()
 	default:
 		r.largest = max(r.largest, f.size)
@@ -416,8 +416,8 @@ func (ss *session) made(r *inFlight) {
 	ss.mu.Unlock()
 }
 
-// makeWay makes way for requests that wait for others to end. The answer is
-// queued: until then the request counts as one in the making.
+// admitWaiting releases r's admission charge, and starts the queued requests that now fit. Call it once r's final
+// response is queued.
 func (ss *session) makeWay(r *inFlight) {
 	ss.mu.Lock()
 	ss.pace.ended(r)
@@ -433,8 +433,8 @@ func (ss *session) makeWay(r *inFlight) {
 	ss.mu.Unlock()
 }
 
-// feedLocked sees to it that waiting requests begin also when none ends: when
-// the client has taken its answers, and when those that were begun only wait.
+// startAdmitterLocked starts a goroutine that admits queued requests even if no request ends: when the client has
+// read its responses, and when the running requests have aged.
 func (ss *session) feedLocked() {
 	if ss.feeding || ss.err != nil {
 		return
@@ -470,16 +470,15 @@ func (ss *session) feedLocked() {
 	})
 }
 
-// fewAnswers is how many bytes of answers may wait on any connection, and
-// smallAnswer how large one is that is not worth giving up.
+// minBlockedBytes is how many bytes of responses may wait on any connection. A response of at most smallResponseBytes
+// is never discarded.
 const (
 	fewAnswers  = 1 << 20
 	smallAnswer = 4 << 10
 )
 
-// hoard counts bytes of an answer that waits for room, or with a negative
-// number counts them out. It is false, and has counted nothing, if too many
-// wait already.
+// chargeBlocked counts the bytes of a response that waits for the outbox; a negative number releases them. It counts
+// nothing and returns false if too many bytes wait already.
 func (ss *session) hoard(bytes int) bool {
 	s := ss.server
 	mine, all := ss.waiting.Add(int64(bytes)), s.answers.bytes.Add(int64(bytes))
@@ -494,18 +493,18 @@ func (ss *session) hoard(bytes int) bool {
 	return false
 }
 
-// refuseNow answers a request past every limit.
+// rejectNow sends an error for a request, regardless of the limits.
 func (ss *session) refuseNow(r *inFlight, refusal *api.Error) {
 	ss.mu.Lock()
 	delete(ss.open, r.request.ID)
 	ss.mu.Unlock()
-	// A failed connection needs no answer.
+	// A failed connection needs no response.
 	_, _ = ss.out.send(&Frame{Kind: r.request.Kind, Flags: FlagResponse | FlagError, Request: r.request.ID, Body: refusal.AppendTo(nil)})
 	ss.makeWay(r)
 }
 
-// answerLimit is the largest frame that the other side accepts: nodes agree on
-// their own limit, every client takes the protocol's.
+// responseLimit returns the largest frame that the peer accepts. Nodes have their own limit, and every client accepts
+// the protocol's.
 func (ss *session) answerLimit() int {
 	if ss.info.Peer {
 		return ss.server.o.MaxFrame
@@ -513,7 +512,7 @@ func (ss *session) answerLimit() int {
 	return api.MaxFrameBytes
 }
 
-// cancel ends a request's context. It may have been answered already.
+// cancel ends a request's context, unless the request has already ended.
 func (ss *session) cancel(id uint64) {
 	ss.mu.Lock()
 	r := ss.open[id]
@@ -523,7 +522,7 @@ func (ss *session) cancel(id uint64) {
 	}
 }
 
-// requests lists the requests in service.
+// requests lists the requests in flight.
 func (ss *session) requests() []*inFlight {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -542,7 +541,7 @@ func (ss *session) finishes(r *inFlight) bool {
 	return ss.server.finisher != nil && !ss.info.Peer && ss.server.finisher.Finishes(&r.request)
 }
 
-// cancelAll cancels the requests in service. Each still gets its answer.
+// cancelAll cancels the requests in flight. Each still gets its response.
 func (ss *session) cancelAll() {
 	for _, r := range ss.requests() {
 		r.lifetime.end(context.Canceled)
@@ -564,12 +563,12 @@ func (ss *session) armLocked(deadline time.Time) {
 		return
 	}
 	if !ss.expiry.Stop() {
-		ss.bg.Add(1) // a stopped run has been counted already, any other counts for itself
+		ss.bg.Add(1) // a stopped run is already counted; any other calls Done itself
 	}
 	ss.expiry.Reset(wait)
 }
 
-// expire ends the requests whose time is up.
+// expire ends the requests that have timed out.
 func (ss *session) expire() {
 	defer ss.bg.Done()
 	now := time.Now()
@@ -611,7 +610,7 @@ func (ss *session) end(err error) {
 	ss.pace.waiting = nil
 	close(ss.gone)
 	ss.mu.Unlock()
-	_ = ss.nc.Close() // nothing can be lost that was not lost already
+	_ = ss.nc.Close() // the connection has already failed
 	ss.out.fail(err)
 	for _, r := range ss.requests() {
 		if !ss.finishes(r) {
@@ -630,19 +629,18 @@ func (ss *session) end(err error) {
 
 var errClientGone = errors.New("the client closed the connection")
 
-// drop ends the connection of a peer that stands still.
+// drop ends the connection of a stalled peer.
 func (ss *session) drop(err error) {
 	ss.server.dropped.Add(1)
 	ss.server.o.Logger.Debug("connection dropped", "remote", ss.info.Remote, "error", err)
 	ss.end(err)
 }
 
-// lingerTimeout is how long a refused peer has to read why.
+// lingerTimeout is how long a rejected peer has to read the error.
 const lingerTimeout = time.Second
 
-// refuse tells the peer why its connection ends. A socket that is closed with
-// unread input may throw away what it had to say, so some input is read and
-// forgotten first.
+// rejectConn sends the error that ends the connection. Closing a socket with unread input can discard its output, so
+// some input is read and discarded first.
 func (ss *session) refuse(e *refusedError) {
 	f := Frame{Kind: e.kind, Flags: FlagResponse | FlagError, Request: e.request, Body: e.refusal.AppendTo(nil)}
 	if _, err := ss.out.send(&f); err != nil {
@@ -657,7 +655,7 @@ func (ss *session) refuse(e *refusedError) {
 	}
 }
 
-// watched is what the watcher remembers of a connection between looks.
+// connProgress is a connection's state at the watchdog's last check.
 type watched struct {
 	frames       uint64 // frames read when the present one began
 	received     uint64
@@ -672,7 +670,7 @@ type watched struct {
 	writeSince time.Time
 }
 
-// stalled says that the peer should be dropped. Only the watcher calls it.
+// stalled reports whether the peer should be dropped. Only the watchdog calls it.
 func (ss *session) stalled(now time.Time, patience time.Duration) bool {
 	o := &ss.server.o
 	w := &ss.watch

@@ -7,50 +7,45 @@ import (
 	"time"
 )
 
-// Tolerance is how far two wall clocks may differ and still show the same time.
-// Timestamps of a cluster with a majority of right clocks are off by no more,
-// and by what the exchange of readings adds.
+// Tolerance is the largest difference between two wall clocks that still agree. If a majority of the clocks is
+// correct, timestamps are off by at most this, plus the error of exchanging readings.
 const Tolerance = 5 * time.Second
 
-// Agreement is a node's time of day. It does not read the wall clock when it is
-// asked: it counts elapsed time from the last moment at which a majority of the
-// cluster's nodes showed the same time. So a wall clock that jumps changes
-// nothing until a majority has jumped with it.
+// Agreement provides a node's time of day, as agreed by a majority of the cluster.
 //
-// Whoever owns it reads the other nodes' wall clocks now and then, and calls
-// Count with them. It is safe for concurrent use.
+// Now does not read the wall clock. It adds the elapsed monotonic time to the last time on which a majority of the
+// nodes agreed. So a wall clock that jumps has no effect until a majority has jumped with it.
+//
+// The owner periodically reads the other nodes' wall clocks and passes them to Update. An Agreement is safe for
+// concurrent use.
 type Agreement struct {
 	wall    func() time.Time
 	elapsed func() time.Duration
 
-	base    atomic.Int64  // Unix milliseconds of the agreed time when nothing had elapsed; 0: there is none yet
-	settled chan struct{} // closed when there is
+	base    atomic.Int64  // the agreed Unix milliseconds at elapsed time 0; 0 until there is an agreed time
+	settled chan struct{} // closed when base is first set
 
 	mu    sync.Mutex
 	state Agreed // guarded by mu
 }
 
-// Agreed is what the last Count has found.
+// Agreed is the result of the last Update.
 type Agreed struct {
-	// Majority says that a majority of the nodes showed the same time. If not,
-	// the node counts elapsed time from the last that did.
+	// Majority reports whether a majority of the nodes agreed. If not, the node continues from the last agreed time.
 	Majority bool
-	// Off is how far the node's own wall clock is ahead of its time of day.
-	// Behind is less than zero.
+	// Offset is how far the node's wall clock is ahead of the agreed time. It is negative if the clock is behind.
 	Off time.Duration
-	// Heard is how many nodes have shown their clocks, this one included.
+	// Heard is the number of clocks that were read, including this node's.
 	Heard int
-	// Moved is how far the time of day has just jumped, because that of a
-	// majority has. Corrections within Tolerance are none.
+	// Jump is how far this Update moved the agreed time. It is 0 for a correction within Tolerance.
 	Moved time.Duration
 }
 
-// Wrong says that the node's own wall clock does not count: it is further from
-// the time of day than clocks may differ.
+// Wrong reports whether the node's wall clock differs from the agreed time by more than Tolerance.
 func (a Agreed) Wrong() bool { return a.Heard > 0 && a.Off.Abs() > Tolerance }
 
-// NewAgreement makes an agreement that knows no time yet. Now is the time of day
-// by the node's wall clock (nil: time.Now), elapsed its monotonic clock.
+// NewAgreement returns an Agreement without an agreed time. wall is the node's wall clock (nil means time.Now), and
+// elapsed is its monotonic clock.
 func NewAgreement(wall func() time.Time, elapsed func() time.Duration) *Agreement {
 	if wall == nil {
 		wall = time.Now
@@ -58,41 +53,39 @@ func NewAgreement(wall func() time.Time, elapsed func() time.Duration) *Agreemen
 	return &Agreement{wall: wall, elapsed: elapsed, settled: make(chan struct{})}
 }
 
-// Now is the time of day. Before there is any it is 1970: a Clock goes on from
-// the timestamps that it has observed then.
+// Now returns the agreed time. Until there is one, it returns the start of 1970, so that a Clock continues from the
+// timestamps that it has observed.
 func (a *Agreement) Now() time.Time {
 	base := a.base.Load()
 	if base == 0 {
-		return time.UnixMilli(1) // a timestamp of 0 is none
+		return time.UnixMilli(1) // 0 is not a valid timestamp
 	}
 	return time.UnixMilli(base + a.elapsed().Milliseconds())
 }
 
-// Settled is closed when the node has a time of day.
+// Settled returns a channel that is closed once there is an agreed time.
 func (a *Agreement) Settled() <-chan struct{} { return a.settled }
 
-// Read is what another node is shown, in Unix milliseconds: the wall clock, not
-// the time of day, or one wrong clock would count as often as nodes believe it.
+// Read returns the Unix milliseconds to report to another node. It reads the wall clock. If nodes reported the agreed
+// time, one wrong clock would count once for every node that had adopted it.
 func (a *Agreement) Read() int64 { return a.wall().UnixMilli() }
 
-// Reading is another node's wall clock, as the Unix milliseconds that it showed
-// when nothing had elapsed here: what is read at different moments can be compared.
+// Reading is another node's wall clock in Unix milliseconds, normalized to this node's elapsed time 0. Readings that
+// were taken at different moments are therefore comparable.
 type Reading int64
 
-// Take makes a reading of what a node has answered. Asked and answered are this
-// node's elapsed time when the question left and when the answer came; half of
-// what lies between is the error.
+// NewReading converts a node's reported time to a Reading. sent and received are this node's elapsed times at the
+// request and at the response. The error is at most half their difference.
 func Take(millis int64, asked, answered time.Duration) Reading {
 	return Reading(millis - (asked+answered).Milliseconds()/2)
 }
 
-// Count looks for a time that a majority of so many nodes shows, this one
-// included. Its own is taken if it is one; else the first of the others' that is.
+// Update searches for a time on which a majority of the cluster agrees. nodes is the size of the cluster, including
+// this node. It prefers this node's clock, and otherwise takes the first such reading.
 //
-// A node that has just started has no moment to count from. If a majority has
-// shown its clocks and they do not agree, it takes the earliest that is not
-// before data, its largest timestamp: time can be moved forward later, never
-// back.
+// A node that has just started has no earlier agreed time. If it has readings of a majority and they disagree, it
+// takes the earliest that is not before data, its largest stored timestamp. Time can be moved forward later, but
+// never back.
 func (a *Agreement) Count(others []Reading, nodes int, data Timestamp) Agreed {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -131,13 +124,13 @@ func (a *Agreement) Count(others []Reading, nodes int, data Timestamp) Agreed {
 	return a.state
 }
 
-// between is the time from a to b: 278 years at most, for a Duration holds no more.
+// between returns the time from a to b, limited to 278 years so that it fits a Duration.
 func between(a, b Reading) time.Duration {
 	const most = 1 << 43
 	return time.Duration(min(max(b-a, -most), most)) * time.Millisecond
 }
 
-// State is what the last Count has found.
+// State returns the result of the last Update.
 func (a *Agreement) State() Agreed {
 	a.mu.Lock()
 	defer a.mu.Unlock()

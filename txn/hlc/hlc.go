@@ -1,7 +1,6 @@
-// Package hlc holds the hybrid logical clock: timestamps that read as wall
-// time and order as counters. Nothing in ImpossibleDB depends on two clocks
-// agreeing; a timestamp is an order first and a time of day second. Agreement
-// says which time of day that is when the nodes' wall clocks differ.
+// Package hlc implements the hybrid logical clock, whose timestamps approximate wall time and are ordered like
+// counters. Correctness depends only on that order, never on clocks that agree. Agreement provides the time of day
+// when the nodes' wall clocks differ.
 //
 // The idea is from Kulkarni, Demirbas et al., "Logical Physical Clocks" (2014).
 package hlc
@@ -22,7 +21,7 @@ type Timestamp uint64
 
 const counterBits = 16
 
-// Max is above every timestamp that a clock gives out.
+// Max is above every timestamp that a clock issues.
 const Max = Timestamp(1<<64 - 1)
 
 // FromMillis is the first timestamp of a Unix millisecond; zero before 1970.
@@ -35,9 +34,9 @@ func FromTime(t time.Time) Timestamp { return FromMillis(t.UnixMilli()) }
 // everything that was written in it.
 func EndOf(t time.Time) Timestamp { return FromMillis(t.UnixMilli()+1) - 1 }
 
-// Soon is a read timestamp for a clock that shows t. It is above most timestamps that other clocks have given out
-// in this millisecond. The end of the millisecond would be above all, but the next write would then be in the next
-// one, and fast transactions would drive the clocks ahead.
+// Soon returns a read timestamp for a clock that shows t. It is above most timestamps that other clocks have issued
+// in this millisecond. The end of the millisecond would be above all, but the next write would then fall into the
+// next millisecond, and fast transactions would drive the clocks ahead.
 func (t Timestamp) Soon() Timestamp { return t + 256 }
 
 // Millis is the timestamp's Unix time in milliseconds.
@@ -61,28 +60,25 @@ func (t Timestamp) String() string {
 	return fmt.Sprintf("%s+%d", t.Time().Format("2006-01-02T15:04:05.000Z"), uint16(t))
 }
 
-// Clock gives out timestamps that never repeat and never go back, whatever the
-// time of day does. It is safe for concurrent use.
+// Clock issues strictly increasing timestamps, however the time of day changes. It is safe for concurrent use.
 //
-// A clock that is ahead of the time of day stands still until that has caught up.
-// It can be ahead by hours: a majority of the nodes had a wrong time, and no
-// timestamp is taken back. Past Tolerance it goes on from there by elapsed time, an
-// eighth slower: spans between timestamps stay about true, and the time of day
-// catches up.
+// A clock that is slightly ahead of the time of day only increments its counter until that catches up. A clock can
+// also be hours ahead, if a majority of the nodes had a wrong time. Beyond Tolerance it advances at seven eighths of
+// the elapsed time. Differences between timestamps then stay roughly correct, and the time of day still catches up.
 type Clock struct {
 	now     func() time.Time
 	elapsed func() time.Duration
-	last    atomic.Uint64        // largest timestamp given out or observed
-	lead    atomic.Pointer[lead] // nil: it was never far ahead
+	last    atomic.Uint64        // the largest timestamp issued or observed
+	lead    atomic.Pointer[lead] // nil unless the clock is far ahead
 }
 
-// lead is where a clock that is far ahead goes on from.
+// lead is the point from which a clock that is far ahead advances.
 type lead struct {
 	millis int64
-	since  time.Duration // of the clock's elapsed time
+	since  time.Duration // the elapsed time at millis
 }
 
-// at is the lead's time when so much has elapsed.
+// at returns the clock's Unix milliseconds at an elapsed time.
 func (l *lead) at(elapsed time.Duration) int64 {
 	return l.millis + (elapsed-l.since).Milliseconds()*7/8
 }
@@ -93,8 +89,7 @@ func NewClock(now func() time.Time) *Clock {
 	return NewClockOver(now, func() time.Duration { return time.Since(begun) })
 }
 
-// NewClockOver is NewClock with the process's elapsed time, which goes evenly
-// and never back.
+// NewClockOver is like NewClock, with a monotonic clock that returns the elapsed time.
 func NewClockOver(now func() time.Time, elapsed func() time.Duration) *Clock {
 	if now == nil {
 		now = time.Now
@@ -102,7 +97,7 @@ func NewClockOver(now func() time.Time, elapsed func() time.Duration) *Clock {
 	return &Clock{now: now, elapsed: elapsed}
 }
 
-// Now is a timestamp above every one this clock gave out or observed.
+// Now returns a timestamp above every one that this clock has issued or observed.
 func (c *Clock) Now() Timestamp {
 	for {
 		last := c.last.Load()
@@ -113,8 +108,8 @@ func (c *Clock) Now() Timestamp {
 	}
 }
 
-// present is the time of day, or what a clock that was far ahead has come to. If
-// last is far ahead of both, it goes on from there.
+// present returns the time of day, or the time of the lead if that is later. If last is far ahead of both, it starts
+// a new lead there.
 func (c *Clock) present(last Timestamp) Timestamp {
 	now := FromTime(c.now())
 	l := c.lead.Load()
@@ -132,12 +127,11 @@ func (c *Clock) present(last Timestamp) Timestamp {
 	return FromMillis(last.Millis())
 }
 
-// Last is the largest timestamp that was given out or observed.
+// Last returns the largest timestamp that was issued or observed.
 func (c *Clock) Last() Timestamp { return Timestamp(c.last.Load()) }
 
-// Ahead is how far the clock is ahead of the time of day, because it has observed such
-// timestamps. If that is more than twice Tolerance, the clock goes on by elapsed time, and Ahead
-// is for how long it stands still.
+// Ahead returns how far observed timestamps have moved the clock ahead of the time of day. Beyond twice Tolerance the
+// clock advances by elapsed time, and Ahead returns how long its milliseconds will not advance.
 func (c *Clock) Ahead() time.Duration {
 	last := c.Last()
 	if ahead := last.Time().Sub(c.now()); ahead <= 2*Tolerance {

@@ -2,6 +2,6 @@
 
 package hlc
 
-// clockBelieved is a mistake that only a build for the tests can make (package
-// fsm/mutant): the client has this package, and breaks nothing.
+// clockBelieved is a mutant that trusts the node's own wall clock. It is a constant here because the client imports
+// this package, and must not import fsm/mutant.
 const clockBelieved = false
