@@ -12,7 +12,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// heldLog holds up syncs of the log while it is told to.
+// heldLog blocks syncs of the log on demand.
 type heldLog struct {
 	gate atomic.Pointer[chan struct{}]
 }
@@ -58,8 +58,8 @@ func TestLeaderWritesAhead(t *testing.T) {
 	c.wait("both followers to have the entry", func() bool {
 		return c.group("n2", 1).raft.LastIndex() > before && c.group("n3", 1).raft.LastIndex() > before
 	})
-	// Nothing may come of it now. What would has, once the followers have answered
-	// some more heartbeats, which tell them what is committed.
+	// Nothing may be applied now. A wrong commit would show once the followers have responded to a few more
+	// heartbeats, which bring them the commit index.
 	for range 3 {
 		now := time.Now()
 		c.wait("the followers to answer", func() bool {
@@ -84,7 +84,7 @@ func TestLeaderWritesAhead(t *testing.T) {
 	}
 }
 
-// A group that needs nobody else waits for its own disk.
+// A group with one voter waits for its own disk.
 func TestLoneLeaderWaits(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)

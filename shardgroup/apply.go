@@ -14,8 +14,8 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// applier is raft's FSM over a group's machine. raft calls it from one
-// goroutine, except Persist.
+// applier implements raft.FSM over a group's state machine. Raft calls all methods from one goroutine, and Persist
+// from another.
 type applier struct {
 	g       *Group
 	entries []fsm.Entry
@@ -24,21 +24,21 @@ type applier struct {
 }
 
 const (
-	// maxUnapplied is about how many bytes of committed entries wait for a follower's
-	// machine. Raft keeps them in memory.
+	// maxUnapplied is roughly how many bytes of committed entries may wait for a follower's state machine. Raft keeps
+	// them in memory.
 	maxUnapplied = 32 << 20
-	// unseen is how many entries in a row may be none of the machine's: raft's own at the
-	// beginning of a term.
+	// maxRaftOnlyEntries is how many consecutive entries may bypass the state machine. Raft appends such entries at
+	// the start of a term.
 	unseen = 16
 )
 
-// awaitMachine returns when this replica can take more entries. It waits only while the
-// machine has committed ones to apply, so it holds up no commit.
+// awaitMachine applies backpressure: it blocks until this replica can accept more entries. It waits only while
+// committed entries are unapplied, so it never delays a commit.
 func (g *Group) awaitMachine(ctx context.Context) {
 	if !g.running.Load() {
 		return
 	}
-	committed, applied := g.raft.AppliedIndex(), g.applied.load() // that raft has handed on, and that are applied
+	committed, applied := g.raft.AppliedIndex(), g.applied.load() // raft's index counts entries that it has dispatched
 	if committed <= applied+unseen {
 		return
 	}
@@ -53,12 +53,11 @@ var (
 	_ raft.SnapshotSink = (*snapshotSink)(nil)
 )
 
-// Apply is ApplyBatch of one.
+// Apply applies a batch of one entry.
 func (a *applier) Apply(l *raft.Log) any { return a.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch applies committed entries. The answer to an entry is its
-// []fsm.Result, the term for an empty one, or an error if the replica halted
-// or the entry was dropped.
+// ApplyBatch applies committed entries and returns one response for each. The response is the entry's []fsm.Result,
+// or the term if the entry has no commands. It is an error if the replica has halted or the entry was dropped.
 func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	a.g.applying.Store(new(time.Now()))
 	defer a.g.applying.Store(nil)
@@ -69,11 +68,11 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 		}
 		return answers
 	}
-	// What this node led and followed again in may be committed by others before
-	// it is on disk here.
+	// A former leader writes its log asynchronously, so other nodes may commit an entry before it is durable here.
+	// The state must not reach the disk before the log.
 	if err := a.g.logs.Durable(logs[len(logs)-1].Index, nil, nil); err != nil {
 		for i := range answers {
-			answers[i] = err // nothing is applied any more: the log is broken or closed
+			answers[i] = err // the log has failed or is closed, so nothing more is applied
 		}
 		return answers
 	}
@@ -147,7 +146,7 @@ func (g *Group) ApplyingFor() time.Duration {
 	return 0
 }
 
-// Snapshot promises that the state as it is now will be on disk.
+// Snapshot records the current applied index. Persist later flushes the state up to it.
 func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	if h := a.g.halted.Load(); h != nil {
 		return nil, h
@@ -155,9 +154,8 @@ func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	return &flushed{g: a.g, applied: a.g.machine.Applied()}, nil
 }
 
-// Restore takes over the snapshot that was received last. raft has opened it;
-// the bytes lie in tables, not in the reader. A failure ends the node, because
-// raft would only log it and go on.
+// Restore installs the most recently received snapshot. Its data is in staged tables, not in the reader. A failure is
+// fatal for the node, because raft would only log it and continue.
 func (a *applier) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	m, err := a.g.snaps.install()
@@ -172,14 +170,13 @@ func (a *applier) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// flushed is a snapshot that consists of the state engine's own files.
+// flushSnapshot is a raft.FSMSnapshot whose data is the state engine's own files.
 type flushed struct {
 	g       *Group
 	applied uint64
 }
 
-// Persist makes the state durable up to where it was at Snapshot, and only
-// then lets the sink write the marker.
+// Persist flushes the state up to the index that Snapshot recorded. Only then may the sink write the marker.
 func (f *flushed) Persist(sink raft.SnapshotSink) error {
 	s, ok := sink.(*snapshotSink)
 	if !ok {
@@ -202,5 +199,5 @@ func (f *flushed) Persist(sink raft.SnapshotSink) error {
 	return nil
 }
 
-// Release has nothing to release.
+// Release does nothing.
 func (f *flushed) Release() {}

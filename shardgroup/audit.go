@@ -9,8 +9,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// trimAudit removes the oldest audit records, as the settings have it. What is old enough is told
-// by the group's moments, as for histories.
+// trimAudit removes the oldest audit records according to Config.AuditLimits. As for document history, age is
+// measured by the group's moments.
 func (k *maintenance) trimAudit(ctx context.Context) {
 	limits := k.g.host.cfg.AuditLimits
 	if limits == nil {
@@ -41,7 +41,7 @@ func (k *maintenance) trimAudit(ctx context.Context) {
 			}
 			to, bytes, rest = s.Number, bytes-uint64(len(rest)-len(after)), after
 		}
-		// A part of a row stays with the rest. It is not asked for again until there is more to remove.
+		// A row that is only partly trimmed stays whole. Do not propose again until there is more to remove.
 		if to == kept.Number || to <= k.trimmed || !k.own(ctx, fsm.Command{TrimAudit: &fsm.TrimAudit{To: to}}) {
 			return
 		}

@@ -26,7 +26,7 @@ func readsAudited(t *testing.T, age time.Duration, most uint64) (*cluster, *Grou
 	return c, c.leader(1)
 }
 
-// Records of reads are removed when they are old, also if nobody writes into the group.
+// Audit records of reads expire even if the group gets no writes.
 func TestAuditReadsExpire(t *testing.T) {
 	c, g := readsAudited(t, 100*time.Millisecond, 1<<30)
 	c.wait("the records to be removed", func() bool {

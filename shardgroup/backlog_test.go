@@ -12,7 +12,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// A follower whose machine is slower than its log takes no more entries than are to wait in memory.
+// A follower whose state machine is slower than its log accepts no more entries than may wait in memory.
 func TestFollowerTakesWhatItsMachineCanApply(t *testing.T) {
 	// No election may begin while the leader writes large entries, also under the race detector.
 	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.Timing.Heartbeat = time.Second })
@@ -24,7 +24,7 @@ func TestFollowerTakesWhatItsMachineCanApply(t *testing.T) {
 	large := raw(t, map[string]any{"pad": strings.Repeat("p", 512<<10)})
 	c.must(1, write(api.OpPut, "d", large))
 	c.equal(1)
-	// Its machine stands still at a mark.
+	// Its state machine blocks on the entry of a consistency check.
 	slow.host.surveys.mu.Lock()
 	release := sync.OnceFunc(slow.host.surveys.mu.Unlock)
 	defer release() // or a failure could not close the cluster

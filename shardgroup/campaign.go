@@ -13,19 +13,17 @@ import (
 	"github.com/impossibledb/idb/shardgroup/transport"
 )
 
-// firstElection lets a group that starts have a leader soon. Raft's followers
-// wait a heartbeat timeout and up to as long again before they ask for votes,
-// which is right while there may be a leader; after a start of the whole
-// cluster there is none, and every group of it stands still for that time.
+// firstElection shortens the first election after a start. Raft's followers wait one to two heartbeat timeouts before
+// they campaign. That is right while a leader may exist. After a restart of the whole cluster none does, and every
+// group would be unavailable for that time.
 //
-// Here the preferred member asks for votes as soon as enough others run the
-// group to elect it. The others stand back for half a timeout, in case it is
-// behind and cannot win, and after four timeouts they are followers as any.
+// The preferred member campaigns as soon as a quorum of voters runs the group. The other members wait half a timeout
+// longer, in case the preferred member lags and cannot win. After four timeouts every member uses the normal
+// timeouts.
 //
-// Raft has no call for that, but a shortened heartbeat timeout ends the present
-// one at once. What follows is its own: a follower that hears of a leader does
-// nothing, any other asks for pre-votes, which voters that hear of a leader
-// refuse. So a member that starts alone disturbs nobody.
+// Raft has no call to start an election, but shortening the heartbeat timeout expires the current one at once. A
+// follower that has a leader then does nothing. Any other follower requests pre-votes, which voters with a leader
+// reject. So a member that restarts alone does not disrupt the group.
 func (g *Group) firstElection() {
 	if g.campaignAlone() || g.spec.Preferred == "" {
 		return
@@ -52,7 +50,7 @@ func (g *Group) firstElection() {
 		}
 		missing--
 		if g.spec.Preferred != g.host.cfg.NodeID {
-			standBack = t.Heartbeat/2 + time.Duration(i)*t.Heartbeat/10 // not all at once
+			standBack = t.Heartbeat/2 + time.Duration(i)*t.Heartbeat/10 // staggered, to avoid split votes
 		}
 	}
 	tick := time.NewTicker(g.pollEvery())
@@ -80,8 +78,7 @@ func (g *Group) firstElection() {
 	}
 }
 
-// campaign shortens raft's timeouts to what they are in the long run, which makes
-// a follower without a leader ask for votes now.
+// campaign shortens raft's timeouts to their normal values, which makes a follower without a leader campaign now.
 func (r *replica) campaign() {
 	t := r.host.cfg.Timing.Heartbeat
 	r.reload(func(rc *raft.ReloadableConfig) {
@@ -91,10 +88,10 @@ func (r *replica) campaign() {
 	})
 }
 
-// Campaign has this replica ask for votes now if it knows no leader. Only the first call has an effect.
+// Campaign makes this replica start an election now if it knows no leader. Only the first call has an effect.
 func (p *Placement) Campaign() { p.campaign() }
 
-// campaignAlone has the only voter of a group lead it at once: nobody else could.
+// campaignAlone starts an election at once if this replica is the only voter, and reports whether it did.
 func (r *replica) campaignAlone() bool {
 	if voters := r.voters(); len(voters) != 1 || voters[0].ID != r.self {
 		return false
@@ -107,11 +104,11 @@ func (g *Group) pollEvery() time.Duration {
 	return max(g.host.cfg.Timing.Heartbeat/20, time.Millisecond)
 }
 
-// awaitMember waits until another member runs the group. False: ctx has ended.
+// awaitMember waits until another member runs the group. It returns false if ctx ends or the replica stops first.
 func (g *Group) awaitMember(ctx context.Context, id raft.ServerID) bool {
 	node, incarnation := transport.SplitServerID(id)
 	question := binary.BigEndian.AppendUint32([]byte{confirmVersion}, 1)
-	question = appendQuestion(question, g.id, math.MaxUint64) // no term is above that
+	question = appendQuestion(question, g.id, math.MaxUint64) // no term is higher
 	tick := time.NewTicker(g.pollEvery())
 	defer tick.Stop()
 	for {

@@ -9,10 +9,9 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Changes reads changes in their order (fsm.Machine.Changes). It first closes the
-// group at q.To, as a read at that time does: nothing more gets a timestamp at or
-// below it, and what was committed there is resolved. So whoever reads on from
-// where a page ended misses nothing, whoever leads by then.
+// Changes reads a page of changes in order (fsm.Machine.Changes). Like a read at q.To, it first closes that timestamp
+// and resolves the transactions that committed at or below it. So a reader that resumes at the end of a page misses
+// nothing, even after a leader change.
 func (g *Group) Changes(ctx context.Context, q *fsm.ChangesQuery) (*fsm.ChangesPage, error) {
 	applied := g.machine.Applied()
 	if !mutant.On(mutant.ChangesUnclosed) {
@@ -33,14 +32,14 @@ func (g *Group) Changes(ctx context.Context, q *fsm.ChangesQuery) (*fsm.ChangesP
 		}
 	}
 	page, err := g.machine.Changes(q)
-	if err == nil { // what has come meanwhile may bring earlier changes
+	if err == nil { // a partition that arrived meanwhile may bring earlier changes
 		err = g.machine.Here(applied, q.Partitions...)
 	}
 	return page, err
 }
 
-// NotifyChanged sends a signal when documents may have changed after a time, as far as this replica
-// has applied (fsm.Machine.NotifyChanged).
+// NotifyChanged signals wake when this replica has applied entries that may change documents after the given
+// timestamp (fsm.Machine.NotifyChanged).
 func (g *Group) NotifyChanged(collections []placement.CollectionID, after hlc.Timestamp, wake chan<- struct{}) (forget func()) {
 	return g.machine.NotifyChanged(collections, after, wake)
 }

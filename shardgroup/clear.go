@@ -8,19 +8,19 @@ import (
 	"github.com/impossibledb/idb/shardgroup/seglog"
 )
 
-// A replica is thrown away in steps that a crash may interrupt:
+// A replica is deleted in three steps, which a crash may interrupt:
 //
-//  1. Its record says so (phaseClearing, phaseGoing), synced.
-//  2. Its log entries, its snapshot marker and its rows are removed.
-//  3. The record is that of the successor, or is deleted.
+//  1. Set the phase in its group record to phaseClearing or phaseRemoving, and sync.
+//  2. Remove its log entries, its snapshot marker and its rows.
+//  3. Replace the record with that of the new replica, or delete it.
 //
-// Between 1 and 3 the next start goes on with step 2. The group's term and vote
-// stay: the node is the same voter, and must not vote twice in a term.
+// After a crash between steps 1 and 3, the next start resumes at step 2. The group's term and vote are kept, because
+// the node is still the same voter and must not vote twice in a term.
 //
-// The caller makes sure that the replica is out of its group's configuration.
+// The caller ensures that the replica is no longer in its group's configuration.
 
-// Rebuild throws this node's replica of a group away, if it has one, and begins
-// an empty one of a newer generation, which the group's leader fills.
+// Rebuild deletes this node's replica of a group, if it has one, and starts an empty replica of a newer generation.
+// The group's leader then sends it the data.
 func (h *Host) Rebuild(spec GroupSpec) (*Group, error) {
 	if err := spec.validate(); err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func (h *Host) Rebuild(spec GroupSpec) (*Group, error) {
 	return h.startTaken(spec)
 }
 
-// Discard throws this node's replica of a group away.
+// Discard deletes this node's replica of a group.
 func (h *Host) Discard(id placement.GroupID) error {
 	old, err := h.take(id, 0)
 	if err != nil {
@@ -66,8 +66,8 @@ func (h *Host) Discard(id placement.GroupID) error {
 	return h.clear(spec, old)
 }
 
-// take marks a group as being started and takes its replica out of service; nil
-// if there is none. newer is the generation that is to follow; 0: none.
+// reserveGroup marks a group as starting, and unregisters and returns its replica, or nil if there is none. newer is
+// the generation that will replace the replica, or 0 if none will.
 func (h *Host) take(id placement.GroupID, newer uint64) (*Group, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -92,10 +92,10 @@ func (h *Host) untake(id placement.GroupID) {
 	delete(h.starting, id)
 }
 
-// clear removes what a replica has on disk. Every step may be repeated.
+// clear removes a replica's data from disk. Every step is idempotent.
 func (h *Host) clear(spec GroupSpec, running *Group) error {
 	id := spec.ID
-	h.trimming <- struct{}{} // nobody trims its log meanwhile
+	h.trimming <- struct{}{} // excludes log truncation
 	defer func() { <-h.trimming }()
 	if running != nil {
 		running.close()

@@ -13,8 +13,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// The power is cut at points all over the removal of a replica. After the next start
-// the replica is whole or gone, and its successor is empty.
+// The power fails at points throughout the removal of a replica. After the next start the replica is complete or
+// gone, and its successor is empty.
 func TestClearCrash(t *testing.T) {
 	const documents = 60
 	for _, rebuild := range []bool{false, true} {

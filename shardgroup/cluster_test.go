@@ -170,7 +170,7 @@ func (n *testNet) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return g, nil
 }
 
-// setCut cuts a node's own connections to peer, or mends them.
+// setCut partitions or heals a node's outbound connections to peer.
 func (n *testNet) setCut(peer placement.NodeID, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -380,10 +380,8 @@ func (c *cluster) wait(what string, ok func() bool) {
 	eventually(c.t, what, ok)
 }
 
-// within waits for a condition that does not tell. Its limit is counted in
-// ticks that this process sees: ones that it misses because the machine stands
-// still, or has no time for it, are dropped and do not count. What is waited
-// for had no time either.
+// within polls a condition. Its limit is counted in the ticks that this process sees. Ticks that it misses because
+// the host is paused or overloaded do not count, because the awaited work had no CPU either.
 func within(limit time.Duration, ok func() bool) bool {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
@@ -448,8 +446,8 @@ func read(t testing.TB, m *fsm.Machine, id string, at fsm.At) (api.Document, err
 	return m.Get(fsm.ReadKey{Epoch: 1, Collection: 1, ID: id}, at, false)
 }
 
-// ctxFor ends after d, or with the test. As in within, a machine that stands
-// still does not count: of each pause no more than an eighth of d.
+// ctxFor ends after d, or with the test. As in within, pauses of the host do not count: each uses at most an eighth
+// of d.
 func ctxFor(t testing.TB, d time.Duration) context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
@@ -476,10 +474,8 @@ func seeded(t testing.TB, nodes, groups int, tweak func(placement.NodeID, *Confi
 	return c
 }
 
-// must proposes until it is done, under one request ID. An attempt ends by
-// itself, when leadership is lost or at the ProposalTimeout: to give it up
-// sooner and propose the same again would be the more work, the less the machine
-// gets done.
+// must proposes until it succeeds, under one request ID. An attempt ends only when leadership is lost or at the
+// ProposalTimeout. Retrying sooner would add load exactly when the host is slow.
 func (c *cluster) must(g placement.GroupID, cmd fsm.Command) fsm.Result {
 	c.t.Helper()
 	ctx := ctxFor(c.t, 15*time.Second)

@@ -18,123 +18,112 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Config is what a Host needs. NodeID, Dir, Peers and Clock must be set; the
-// zero value of everything else works.
+// Config configures a Host. NodeID, Dir, Peers and Clock are required. The zero value of every other field works.
 type Config struct {
-	// NodeID and Incarnation name this node; the incarnation changes when the
-	// node's data is wiped, so that it cannot vote as its former self.
+	// NodeID and Incarnation identify this node. The incarnation changes when the node's data is wiped, so that the
+	// node cannot vote under its former identity.
 	NodeID      placement.NodeID
 	Incarnation string
 
-	// Dir is the node's data directory; FS is where it is. Nil: the real one.
+	// Dir is the node's data directory in FS. A nil FS means the operating system's.
 	Dir string
 	FS  vfs.FS
 
-	// Keys encrypt the log, the state, snapshots and the placement group's store. Nil: they are plain.
+	// Keys encrypt the log, the state, snapshots and the placement group's store. Nil disables encryption.
 	Keys *crypt.Keyring
 
-	// Life counts the starts of the node with this directory, from 1 on. Every
-	// store remembers it, and one that is missing, another node's, or of an
-	// earlier start is refused (parts.go). The caller makes the number durable
-	// after OpenHost and before the node speaks. At 1 stores need not be there,
-	// and those that are need not remember. Zero: nothing is compared.
+	// StartCount counts the starts of the node with this directory, beginning at 1. Every store records it. OpenHost
+	// rejects a store that is missing, belongs to another node or dates from an earlier start (stores.go). The caller
+	// persists the count after OpenHost and before the node sends any message. At 1, stores may be missing or lack a
+	// count. Zero disables the checks.
 	Life uint64
-	// Placed says that the node is a member of the placement group.
+	// Placed reports that the node is a member of the placement group.
 	Placed bool
-	// Spare is given back piece by piece when the disk is full. Nil: none.
+	// Spare is preallocated disk space that is released in pieces when the disk is full. May be nil.
 	Spare *files.Spare
 
-	// Peers carries everything between nodes. The Host registers its handlers
-	// and cuts it off when the node must not speak any more; whoever made it
-	// closes it, after the Host.
+	// Peers carries all traffic between nodes. The Host registers its handlers there, and isolates it after a fatal
+	// error. The caller closes it after the Host.
 	Peers *transport.Peers
 
-	// Clock gives the timestamps of proposals.
+	// Clock provides the timestamps of proposals.
 	Clock *hlc.Clock
-	// Settled is closed when Clock knows the time of day. A new leader waits for
-	// it, for a second at most: until then timestamps go on from the last known
-	// one. Nil: it does.
+	// ClockSettled is closed when Clock knows the agreed time. Until then, timestamps continue from the last known
+	// one. A new leader waits up to a second for it. Nil means that the clock is settled.
 	Settled <-chan struct{}
 
 	Logger hclog.Logger // nil: none
 
-	// OnFatal is called once, on a goroutine of its own, when the node must
-	// end: its disk failed or stalled. By then the node is cut off from its
-	// peers and refuses everything. Nil: the error is only logged.
+	// OnFatal is called once, on its own goroutine, when the node must exit because its disk failed or stalled. By
+	// then the node is isolated from its peers and rejects all requests. If it is nil, the error is only logged.
 	OnFatal func(error)
 
-	// OnHalt is called when one replica stops for good while the node goes on:
-	// it differs from its leader, or cannot read an entry. May be nil.
+	// OnHalt is called when one replica stops permanently while the node continues: the replica has diverged from its
+	// leader or cannot decode an entry. May be nil.
 	OnHalt func(*HaltError)
 
-	// OnLeader is called, one call at a time per group, when this node learns
-	// of another leader of a group. It must not block. May be nil.
+	// OnLeader is called when this node learns of a leader change. Calls for one group are serialized. It must not
+	// block. May be nil.
 	OnLeader func(group placement.GroupID, leader placement.NodeID, term uint64)
 
 	// OnIndexBuilt is called when a group that this node leads has finished building an index. It must not
 	// block. May be nil.
 	OnIndexBuilt func()
 
-	// BuildRest returns an additional pause after a step of an index build. May be nil.
+	// BuildPause returns an additional pause after a step of an index build. May be nil.
 	BuildRest func(step time.Duration) time.Duration
 
 	// Timing of elections.
 	Timing Timing
 
-	// CacheBytes is the state engine's block cache. Zero: its own default.
+	// CacheBytes is the size of the state engine's block cache. Zero means the engine's default.
 	CacheBytes int64
-	// MemTableBytes is the size of one of the state engine's memory tables. Zero: its own default.
+	// MemTableBytes is the size of one of the state engine's memtables. Zero means the engine's default.
 	MemTableBytes int
-	// MaxOpenTables is how many of its tables the state engine keeps open. Zero:
-	// its own default.
+	// MaxOpenTables is how many tables the state engine keeps open. Zero means the engine's default.
 	MaxOpenTables int
-	// NewestBytes is the state engine's memory of documents that were written
-	// lately. Zero: its own default; less than zero: none.
+	// NewestBytes is the size of the state engine's cache of recently written documents. Zero means the engine's
+	// default. A negative value disables the cache.
 	NewestBytes int64
 
-	// Trace has spans of proposals say how long entries took.
+	// Trace adds the queueing and replication times of entries to the spans of proposals.
 	Trace bool
 
-	// DiskReserve is the free space, in bytes, below which writes are refused.
-	// Too small lets the disk fill up before the refusals take effect, which
-	// ends the process; too large wastes disk. Zero means 256 MiB.
+	// DiskReserve is the free space, in bytes, below which writes are rejected. Too small lets the disk fill up
+	// before that takes effect, which ends the process; too large wastes disk. Zero means 256 MiB.
 	DiskReserve uint64
-	// FreeSpace tells the free bytes of the data directory's disk. Nil: ask FS.
+	// FreeSpace returns the free bytes on the data directory's disk. If it is nil, FS is queried.
 	FreeSpace func() (uint64, error)
 
-	// LogBytes is how much disk the log may take, all groups together: above it
-	// groups are flushed and cut. What is left serves followers that are behind;
-	// those further behind get a snapshot. Too small makes
-	// snapshots of short absences, too large wastes disk. While the state is
-	// small the log takes less: twice the state, and at least 64 MiB. Zero means
-	// 512 MiB. See DESIGN.md for what comes on top.
+	// LogBytes is the disk budget of the log that all groups share. Above it, groups are flushed and their logs
+	// truncated. The retained log serves lagging followers; a follower that lags further needs a snapshot. Too small
+	// turns short outages into snapshots; too large wastes disk. While the state is small, the budget is twice its
+	// size, but at least 64 MiB. Zero means 512 MiB. DESIGN.md explains by how much the log can exceed it.
 	LogBytes int64
 
-	// SnapshotRate is how many bytes of snapshots a second this node sends, all
-	// groups together. Too much slows clients down while replicas are built, too
-	// little leaves groups with a replica fewer for longer. Zero means 64 MiB.
+	// SnapshotRate limits the snapshots that this node sends, in bytes per second for all groups together. Too high
+	// slows clients down while replicas are built; too low leaves groups under-replicated for longer. Zero means 64
+	// MiB.
 	SnapshotRate int64
 
 	// RoundTrip extends the timeouts of work that involves other nodes.
 	RoundTrip placement.RoundTrip
 
-	// Locate tells where a document belongs, for the comparison of replicas;
-	// false if the collection is not known here. It is called often and must
-	// not block. Nil: that is not checked.
+	// Locate returns the partition of a document, for consistency checks. known is false if this node does not know
+	// the collection. It is called often and must not block. If it is nil, placement is not checked.
 	Locate func(c placement.CollectionID, id string) (p placement.PartitionID, known bool)
 
-	// Retention tells how long superseded versions are kept. Nil keeps them for
-	// ever.
+	// Retention returns how long superseded versions are kept. If it is nil, they are kept forever.
 	Retention RetentionFunc
-	// AuditLimits are how many bytes of audit records a group keeps, and for how long. Nil: all.
+	// AuditLimits returns how many bytes of audit records a group keeps, and for how long. If it is nil, all are
+	// kept.
 	AuditLimits func() (bytes uint64, age time.Duration)
 
-	// Only tests set what follows; nodes run with the defaults.
+	// Only tests set the following fields.
 
-	// JoinAfterFatal has Close join everything after a fatal error too, the
-	// engines included. It is for a process that goes on without this node, and
-	// whose files are out of the node's reach by then: closing an engine writes
-	// to them, and after a fatal error no write may land.
+	// JoinAfterFatal makes Close join all goroutines and close the engines even after a fatal error. It is for a
+	// process that outlives this node and has already cut the node off from its files: closing an engine writes, and
+	// no write may reach the disk after a fatal error.
 	JoinAfterFatal bool
 	// Stable opens the store of terms and votes at a path. Nil: OpenBoltStable.
 	Stable func(path string) (StableStore, error)
@@ -142,24 +131,23 @@ type Config struct {
 	// directory. Nil: OpenPlacementStore.
 	PlacementStore func(dir string, log hclog.Logger) (PlacementStore, error)
 
-	// Unpaced has large reads and index builds rest for nobody. It is for virtual time,
-	// which stands still while a processor works.
+	// Unthrottled disables the throttling of large reads and index builds. It is for virtual time, which does not
+	// advance during computation.
 	Unpaced bool
 
-	// SpaceInterval is how often FreeSpace is asked. Zero means 500 ms.
+	// SpaceInterval is how often FreeSpace is polled. Zero means 500 ms.
 	SpaceInterval time.Duration
-	// StallLimit is how long a synced write may take before the node ends
-	// itself. Too short kills nodes under a burst of other I/O; too long keeps
-	// leaders that make no progress. It is above Timing.Heartbeat. Zero means 5 s, or
-	// twice that timeout if it is more.
+	// StallLimit is how long a synced write may take before the node exits. Too short kills nodes under a burst of
+	// other I/O; too long keeps leaders that make no progress. It must be above Timing.Heartbeat. Zero means 5 s or
+	// twice that timeout, whichever is longer.
 	StallLimit time.Duration
 	// ProbeInterval is how often the disk is probed. Zero means 1 s.
 	ProbeInterval time.Duration
 
-	// ProposalTimeout is how long a proposal may be in flight before its
-	// callers are told that its outcome is unknown. Zero means 10 s.
+	// ProposalTimeout is how long a proposal may be in flight before its callers get ErrOutcomeUnknown. Zero means 10
+	// s.
 	ProposalTimeout time.Duration
-	// QueueCommands bounds what waits in one group's batcher. Zero means 32768.
+	// QueueCommands bounds the commands queued in one group's scheduler. Zero means 32768.
 	QueueCommands int
 
 	// SnapshotBytes and SnapshotEntries are how much log a group collects
@@ -175,16 +163,15 @@ type Config struct {
 	// replicas' digests. Zero means 1024.
 	DigestEvery uint64
 
-	// RequestIDTTL is how long the answer to a request is remembered; a retry
-	// after that is refused as expired. Zero means 15 min.
+	// RequestIDTTL is how long the result of a request is kept for deduplication. A later retry is rejected as
+	// expired. Zero means 15 min.
 	RequestIDTTL time.Duration
-	// SweepInterval is how often a leader looks for garbage. Zero means 10 s.
+	// SweepInterval is how often a leader scans for garbage. Zero means 10 s.
 	SweepInterval time.Duration
 }
 
-// RetentionFunc tells what history of a collection is kept. Of a collection
-// that it does not know nothing is collected. It is called often and must not
-// block.
+// RetentionFunc returns the history retention of a collection. If the collection is not known, none of its history is
+// garbage-collected. It is called often and must not block.
 type RetentionFunc func(placement.CollectionID) (r Retention, known bool)
 
 // Retention is how much history is kept.
@@ -194,18 +181,16 @@ type Retention struct {
 	Forever  bool
 }
 
-// Timing of elections. Heartbeats wait behind a follower's fsync (DESIGN.md),
-// so Heartbeat must be far above the worst one; it is also what a fail-over
-// takes at least.
+// Timing holds the election timeouts. Heartbeats queue behind a follower's fsync (DESIGN.md), so Heartbeat must be
+// far above the slowest fsync. It is also the minimum duration of a failover.
 type Timing struct {
 	Heartbeat time.Duration // zero: 500 ms
-	// Commit is how long an idle leader waits to tell followers its commit
-	// index. Short costs CPU on idle groups. Only tests set it. Zero: 200 ms.
+	// Commit is how long an idle leader waits before it sends its commit index to followers. A short value costs CPU
+	// on idle groups. Only tests set it. Zero means 200 ms.
 	Commit time.Duration
 }
 
-// heartbeatEvery is how often a node's heartbeats go to another one. Two may be
-// late before a follower asks for votes.
+// heartbeatEvery returns the interval of heartbeats between two nodes. Two may be late before a follower campaigns.
 func (t Timing) heartbeatEvery() time.Duration { return t.Heartbeat / 3 }
 
 func (t Timing) withDefaults() Timing {
@@ -275,20 +260,19 @@ func (c *Config) path(elem ...string) string {
 	return filepath.Join(append([]string{c.Dir}, elem...)...)
 }
 
-// maxAppendEntries bounds one AppendEntries by count; the transport bounds it
-// by bytes. It is also how many entries go to the machine at once.
+// maxAppendEntries bounds one AppendEntries by count; the transport bounds it by bytes. It also bounds the batches
+// that the state machine applies.
 const maxAppendEntries = 64
 
 // raftConfig is hashicorp/raft's configuration for one replica.
 func (c *Config) raftConfig(id raft.ServerID, notify chan<- bool, log hclog.Logger) *raft.Config {
 	rc := raft.DefaultConfig()
 	rc.LocalID = id
-	// Shortening the heartbeat timeout makes raft campaign (firstElection), so it
-	// begins longer by as little as counts.
+	// firstElection triggers a campaign by shortening the heartbeat timeout, so the timeout starts slightly longer.
 	rc.HeartbeatTimeout = c.Timing.Heartbeat + time.Millisecond
 	rc.ElectionTimeout = rc.HeartbeatTimeout
-	// How long a leader goes on without hearing from a majority. It protects
-	// nothing: reads are confirmed.
+	// This is how long a leader continues without contact with a quorum. Safety does not depend on it, because reads
+	// confirm leadership.
 	rc.LeaderLeaseTimeout = c.Timing.Heartbeat
 	rc.CommitTimeout = c.Timing.Commit
 	rc.MaxAppendEntries = maxAppendEntries
@@ -296,10 +280,10 @@ func (c *Config) raftConfig(id raft.ServerID, notify chan<- bool, log hclog.Logg
 	rc.Logger = newRaftLogger(log)
 	rc.NoSnapshotRestoreOnStart = true
 	rc.NoLegacyTelemetry = true
-	// Snapshots are taken by the Host, by bytes and entries of the log.
+	// The Host triggers snapshots, by the bytes and entries in the log.
 	rc.SnapshotInterval = 1000 * time.Hour
 	rc.SnapshotThreshold = 1 << 62
 	rc.TrailingLogs = keepAll
-	rc.ShutdownOnRemove = false // the node ends a replica when the placement group says that it is out
+	rc.ShutdownOnRemove = false // the node stops a replica when the placement group reports its removal
 	return rc
 }

@@ -21,49 +21,61 @@ import (
 	"github.com/impossibledb/idb/shardgroup/transport"
 )
 
-// confirmation proves that this node still leads a term. All reads that arrived
-// before it began share it.
+// confirmation is one round of leadership confirmation: the ReadIndex protocol of the Raft thesis, section 6.4. All
+// reads that arrive before it begins share it.
 //
-// Its life: a read that finds none to join makes one, and queues it for as many
-// voters as a majority needs. Further reads join it until it is sent to the first
-// voter: then it begins. The voters' answers decide it. Its reads go on when the
-// machine has applied the commit index that was noted at the beginning.
+// A deposed leader may not know that it was deposed, and would serve stale data. Leases would make safety depend on
+// clocks. Raft's VerifyLeader counts non-voters and responses to earlier requests. So the leader queries a quorum
+// itself before each linearizable read:
 //
-// leader.Votes has the argument.
+//  1. A read joins replica.next, the confirmation that has not begun. If there is none, the read creates one and
+//     queues it for just enough voters to form a quorum with the leader.
+//  2. The confirmation begins just before its first query is sent. begin records the term and the commit index (the
+//     read index), and closes the confirmation to further reads.
+//  3. Each voter responds whether its term is at most the recorded one. If a voter says no, fails or takes longer
+//     than hedgeDelay, the leader queries the remaining voters too.
+//  4. Once a quorum has said yes, decide checks that this node still leads the same term.
+//  5. The reads proceed when the state machine has applied the read index.
+//
+// Invariants:
+//
+//   - A read joins only a confirmation that has not begun, so every response that counts was sent after the read
+//     arrived.
+//   - Only voters count, and only with the incarnation that is in the Raft configuration.
+//   - A confirmation is decided exactly once.
+//
+// leader.Votes has the safety argument. Vote describes how a forwarded read skips the queries.
 type confirmation struct {
-	done chan struct{} // closed when its reads may go on
+	done chan struct{} // closed when the reads may proceed, or have failed
 	err  error         // valid after done
 
 	mu           sync.Mutex
-	begun        bool          // guarded by mu; nobody joins any more
-	term, commit uint64        // guarded by mu; noted when it began
+	begun        bool          // guarded by mu; no more reads can join
+	term, commit uint64        // guarded by mu; recorded by begin
 	votes        leader.Votes  // guarded by mu
-	rest         []raft.Server // guarded by mu; voters not asked yet
-	turn         uint32        // guarded by mu; which voter came first
-	ended        bool          // guarded by mu; decided, by votes or without
+	rest         []raft.Server // guarded by mu; voters not queried yet
+	turn         uint32        // guarded by mu; replica.firstVoter when it was queued
+	ended        bool          // guarded by mu; decided, by votes or by an error
 
-	// Reads that do not wait in a goroutine of their own; guarded by replica.mu
-	// until the confirmation has begun.
+	// joined holds the reads that wait through callback instead of in a goroutine. Both fields are guarded by
+	// replica.mu until the confirmation begins.
 	joined []any
 	answer Joined
 }
 
-// Joined answers reads that have joined a confirmation. snapshot gives their documents
-// without waiting for transactions: it refuses those with an intent (fsm.ErrIntent).
+// JoinCallback completes the reads that joined a confirmation. snapshot reads their documents without waiting for
+// transactions: it fails on a document that has an intent (fsm.ErrIntent).
 type Joined func(reads []any, snapshot func(keys []fsm.ReadKey) fsm.Snapshot, err error)
 
-// askRestAfter is how long the first voters asked have before the others are
-// asked too. A majority is enough, and each saved request is worth more than the
-// wait for a voter that has just stopped.
+// hedgeDelay is how long the leader waits for the first voters before it queries the others too. A quorum suffices,
+// and the saved requests outweigh the occasional wait for a voter that has just stopped.
 const askRestAfter = 5 * time.Millisecond
 
-// maxCatchUp is how long joined reads wait for the machine before they fail with
-// ErrTimeout.
+// maxCatchUp is how long joined reads wait for the state machine before they fail with ErrTimeout.
 const maxCatchUp = 100 * time.Millisecond
 
-// ReadIndex returns when the machine holds everything that was acknowledged
-// before the call. It fails on a replica that does not lead, or that cannot
-// prove it.
+// ReadIndex waits until the state machine has applied every write that was acknowledged before the call. It fails if
+// this replica is not the leader or cannot confirm its leadership.
 func (r *replica) ReadIndex(ctx context.Context) error {
 	if _, err := r.term(ctx); err != nil {
 		return err
@@ -78,9 +90,9 @@ func (r *replica) ReadIndex(ctx context.Context) error {
 // Confirmations of other reads can queue behind a batch. So its owner must call Send, and must not block
 // before that.
 type ConfirmationBatch struct {
-	voters []raft.ServerID            // that the batch queries
-	lanes  []*confirmLane             // that the batch has made busy
-	votes  map[placement.GroupID]Vote // that the read has brought
+	voters []raft.ServerID            // the voters that the batch queries
+	lanes  []*confirmLane             // the peers that the batch has marked busy
+	votes  map[placement.GroupID]Vote // follower votes that came with the read
 }
 
 // Send sends the confirmations.
@@ -106,7 +118,7 @@ func (b *ConfirmationBatch) queriedFirst(voters []raft.Server) []raft.Server {
 	return append(ordered, slices.DeleteFunc(voters, b.queries)...)
 }
 
-// joinConfirmation joins the next confirmation. A new one leaves with the batch, or at once if that is nil.
+// joinConfirmation joins the next confirmation. A new one is sent with the batch, or at once if batch is nil.
 func (r *replica) joinConfirmation(batch *ConfirmationBatch) *confirmation {
 	r.mu.Lock()
 	c, made := r.joinLocked()
@@ -128,11 +140,10 @@ func (r *replica) awaitConfirmation(ctx context.Context, c *confirmation) error 
 	}
 }
 
-// Join is Snapshot for a read that has no goroutine to wait in. The replica calls
-// answer once for all reads of a confirmation, when they may read or have failed.
-// So all callers pass the same function. It runs on a goroutine of the transport
-// or of the machine and must not wait. False: the replica does not serve as
-// leader, and does not call answer.
+// Join is the asynchronous form of Snapshot. The replica calls the callback once for all reads of a confirmation,
+// when they may proceed or have failed, so all callers must pass the same function. The callback runs on a goroutine
+// of the transport or the state machine and must not block. Join returns false, and does not call it, if the replica
+// is not serving as leader.
 func (r *replica) Join(read any, answer Joined) bool {
 	if !r.IsLeader() {
 		return false
@@ -159,8 +170,7 @@ func (r *replica) joinLocked() (c *confirmation, made bool) {
 	return r.next, made
 }
 
-// closeConfirmations fails the joined reads that still wait, and admits no more:
-// the replica stops.
+// closeConfirmations fails the waiting reads and rejects new ones. It is called when the replica stops.
 func (r *replica) closeConfirmations() {
 	r.mu.Lock()
 	r.stopping = true
@@ -172,7 +182,7 @@ func (r *replica) closeConfirmations() {
 	r.applied.close()
 }
 
-// queue puts a new confirmation before as many voters as it takes.
+// queue enqueues a new confirmation for just enough voters to form a quorum.
 func (r *replica) queue(c *confirmation, batch *ConfirmationBatch) {
 	voters, self := 0, false
 	var others []raft.Server
@@ -195,13 +205,13 @@ func (r *replica) queue(c *confirmation, batch *ConfirmationBatch) {
 		return
 	}
 	need := votes.Need()
-	// Begin with the voters that were good last time, unless the batch already queries others.
+	// Start with the voters that responded last time, unless the batch already queries others.
 	turn := r.favour.Load()
 	first := int(turn % uint32(len(others)))
 	others = append(others[first:len(others):len(others)], others[:first]...)
 	if slices.ContainsFunc(others[need:], batch.queries) {
 		others = batch.queriedFirst(others)
-		turn-- // a past turn: if these voters fail, the group keeps its own choice
+		turn-- // a stale turn: if these voters fail, firstVoter does not advance
 	}
 	c.mu.Lock()
 	c.turn, c.votes = turn, votes
@@ -216,8 +226,8 @@ func (r *replica) ask(c *confirmation, voters []raft.Server, batch *Confirmation
 	}
 }
 
-// begin notes the term and the commit index, unless an earlier call did. The
-// caller is about to ask a voter. False: the confirmation is decided already.
+// begin records the term and the commit index, unless an earlier call did. The caller is about to query a voter. It
+// returns false if the confirmation is already decided.
 func (r *replica) begin(c *confirmation) bool {
 	r.mu.Lock()
 	if r.next == c && !mutant.On(mutant.OldAnswersConfirm) {
@@ -246,8 +256,8 @@ func (r *replica) begin(c *confirmation) bool {
 	return leads
 }
 
-// askRest asks the voters that have not been asked: one of the first said no,
-// did not answer, or takes too long. The next confirmations begin with another one.
+// queryRemaining queries the voters that were left out, because one of the first said no, failed or is slow. Later
+// confirmations start with another voter.
 func (r *replica) askRest(c *confirmation) {
 	c.mu.Lock()
 	rest, turn := c.rest, c.turn
@@ -262,7 +272,7 @@ func (r *replica) askRest(c *confirmation) {
 	}
 }
 
-// voted counts one voter's answer; no answer is a no.
+// recordVote counts one voter's response. A missing response counts as no.
 func (r *replica) voted(c *confirmation, yes bool) {
 	c.mu.Lock()
 	verdict := c.votes.Vote(yes)
@@ -271,7 +281,7 @@ func (r *replica) voted(c *confirmation, yes bool) {
 	case leader.Won:
 		r.decide(c, nil)
 	case leader.Lost:
-		// No majority answered that it knows no later term. Nothing was read.
+		// No quorum confirmed the term. Nothing was read.
 		r.decide(c, &NotLeaderError{Group: r.id})
 	case leader.Open:
 		if !yes {
@@ -280,7 +290,7 @@ func (r *replica) voted(c *confirmation, yes bool) {
 	}
 }
 
-// decide ends a confirmation, once.
+// decide completes a confirmation. Only the first call has an effect.
 func (r *replica) decide(c *confirmation, err error) {
 	r.mu.Lock()
 	if r.next == c {
@@ -306,7 +316,7 @@ func (r *replica) decide(c *confirmation, err error) {
 	r.catchUp(c, commit)
 }
 
-// catchUp lets the reads go on when the machine has caught up.
+// catchUp releases the reads when the state machine has applied the read index.
 func (r *replica) catchUp(c *confirmation, commit uint64) {
 	var told atomic.Bool
 	tell := func(err error) {
@@ -337,33 +347,33 @@ func (c *confirmation) end(err error) {
 	close(c.done)
 }
 
-// deliver answers the reads that have joined.
+// deliver calls the callback of the joined reads.
 func (r *replica) deliver(c *confirmation, err error) {
 	if len(c.joined) > 0 {
 		c.answer(c.joined, r.tryRead, err)
 	}
 }
 
-// question is what one confirmation asks one voter.
+// confirmQuery is one confirmation's query to one voter.
 type question struct {
 	confirmation *confirmation
 	replica      *replica
 }
 
-// confirmer asks the voters. One request at a time is on its way to each node;
-// meanwhile the questions of all groups collect for the next one.
+// confirmer sends and serves the confirmation queries of all groups of a node. At most one request is in flight to
+// each peer. Meanwhile the queries of all groups accumulate for the next request.
 type confirmer struct {
 	host   *Host
-	served atomic.Uint64 // requests of other nodes answered
+	served atomic.Uint64 // requests served for other nodes
 
 	mu     sync.Mutex
 	lanes  map[raft.ServerID]*confirmLane // guarded by mu
-	closed bool                           // guarded by mu; no goroutine is started any more
-	bg     sync.WaitGroup                 // requests that make a connection
+	closed bool                           // guarded by mu; no more goroutines are started
+	bg     sync.WaitGroup                 // requests that must dial first
 }
 
-// confirmLane sends the requests to one node. It has no goroutine: the asker sends
-// a request, or the goroutine that has brought the last answer.
+// confirmPeer sends the requests to one node. It has no goroutine. A request is sent by the goroutine that enqueues a
+// query while the peer is idle, or by the one that handles the previous response.
 type confirmLane struct {
 	c           *confirmer
 	node        placement.NodeID
@@ -371,13 +381,13 @@ type confirmLane struct {
 
 	mu     sync.Mutex
 	queue  []question  // guarded by mu; not sent yet
-	sent   []question  // guarded by mu; on its way
-	spare  []question  // guarded by mu; for the next queue
-	busy   bool        // guarded by mu; a request is on its way, or about to be sent
-	flight uint64      // guarded by mu; number of the request on its way
-	slow   bool        // guarded by mu; it has taken longer than askRestAfter
-	timer  *time.Timer // guarded by mu; of the request on its way
-	drop   func()      // guarded by mu; gives up the request on its way
+	sent   []question  // guarded by mu; in flight
+	spare  []question  // guarded by mu; buffer for the next queue
+	busy   bool        // guarded by mu; a request is in flight or about to be sent
+	flight uint64      // guarded by mu; sequence number of the request in flight
+	slow   bool        // guarded by mu; that request has taken longer than hedgeDelay
+	timer  *time.Timer // guarded by mu; calls onTimeout for that request
+	drop   func()      // guarded by mu; cancels that request
 }
 
 func newConfirmer(h *Host) *confirmer {
@@ -407,7 +417,7 @@ func (c *confirmer) spawn(f func()) bool {
 	return true
 }
 
-// close gives up what is on its way; the groups have stopped.
+// close cancels the requests in flight. The groups must have stopped.
 func (c *confirmer) close() {
 	c.mu.Lock()
 	c.closed = true
@@ -446,7 +456,7 @@ func (c *confirmer) ask(to raft.ServerID, q question, batch *ConfirmationBatch) 
 	}
 }
 
-// next sends what is queued, if anything is. The caller has set busy.
+// next sends the queued queries, if there are any. The caller has set busy.
 func (l *confirmLane) next() {
 	for {
 		l.mu.Lock()
@@ -475,7 +485,7 @@ func (l *confirmLane) next() {
 	}
 }
 
-// send puts the questions on their way.
+// send sends the queries in one request.
 func (l *confirmLane) send(qs []question) {
 	body := encodeQuestions(qs)
 	l.mu.Lock()
@@ -499,7 +509,7 @@ func (l *confirmLane) send(qs []question) {
 		l.mu.Unlock()
 		return
 	}
-	// There is no connection, and making one takes a while.
+	// There is no usable connection. Dialing blocks, so it needs a goroutine.
 	if !l.c.spawn(func() {
 		ctx, cancel := context.WithTimeout(h.ctx, h.cfg.RoundTrip.Extend(h.cfg.Timing.Heartbeat, 3))
 		defer cancel()
@@ -509,8 +519,8 @@ func (l *confirmLane) send(qs []question) {
 	}
 }
 
-// late runs when an answer takes long. The first time, all waiting confirmations
-// ask their other voters. The second time, the request is given up.
+// onTimeout handles a slow response. On the first timeout, all waiting confirmations query their remaining voters. On
+// the second, the request is canceled.
 func (l *confirmLane) late() {
 	l.mu.Lock()
 	if l.sent == nil {
@@ -535,12 +545,12 @@ func (l *confirmLane) late() {
 	}
 }
 
-// answered takes a voter's answers, or why there are none.
+// handleResponse counts a voter's verdicts. An error counts as no for every query.
 func (l *confirmLane) answered(flight uint64, answer []byte, err error) {
 	l.mu.Lock()
 	if l.flight != flight || l.sent == nil {
 		l.mu.Unlock()
-		return // given up already
+		return // already canceled
 	}
 	qs := l.sent
 	l.sent, l.drop, l.slow = nil, nil, false
@@ -560,14 +570,14 @@ func (l *confirmLane) answered(flight uint64, answer []byte, err error) {
 	l.next()
 }
 
-// Body of a confirmation, and of its answer. All integers are big-endian.
+// The bodies of a confirmation request and its response. All integers are big-endian.
 //
-//	request | version u8 = 1 | count u32 | count × (group u32, term u64) |
-//	answer  | version u8 = 1 | count u32 | count × verdict u8 |
+//	request  | version u8 = 1 | count u32 | count × (group u32, term u64) |
+//	response | version u8 = 1 | count u32 | count × verdict u8 |
 //
-// A verdict is 1 if the replica runs here and its term is not above the one
-// asked about. Who is asked is a matter of the connection: the asker names
-// the incarnation it means, and the connection's hello tells who answers.
+// A verdict is 1 if the node runs a replica of the group whose term is at most the given one. The bodies do not
+// identify the voter: the sender names the incarnation that it expects, and the transport compares that with the
+// connection's handshake.
 const (
 	confirmVersion  = 1
 	maxConfirmed    = 1 << 16
@@ -590,7 +600,7 @@ func appendQuestion(b []byte, g placement.GroupID, term uint64) []byte {
 	return binary.BigEndian.AppendUint64(b, term)
 }
 
-// termOf is the term of a confirmation that has begun.
+// termOf returns the term of a confirmation that has begun.
 func (c *confirmation) termOf() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -604,7 +614,7 @@ func decodeVerdicts(b []byte, n int) ([]byte, error) {
 	return b[confirmHead:], nil
 }
 
-// serve answers another node's questions.
+// serve responds to another node's confirmation request.
 func (c *confirmer) serve(_ context.Context, _ placement.NodeID, body []byte) ([]byte, error) {
 	if len(body) < confirmHead || body[0] != confirmVersion {
 		return nil, &api.Error{Code: api.CodeBadRequest, Message: "confirmation of another version, or damaged"}

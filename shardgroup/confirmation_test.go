@@ -24,8 +24,8 @@ func sleepyLeader(id placement.NodeID, c *Config) {
 	}
 }
 
-// connectToVoters waits until n1 can ask n2 and n3. A write needs only one of them, and a connection that is still
-// in its handshake carries no question once its responses are held.
+// connectToVoters waits until n1 can query n2 and n3. A write needs only one of them, and a connection that is still
+// in its handshake carries no query once its responses are held.
 func (c *cluster) connectToVoters() {
 	for _, id := range []placement.NodeID{"n2", "n3"} {
 		c.wait("a connection to "+string(id), func() bool {
@@ -35,8 +35,8 @@ func (c *cluster) connectToVoters() {
 	}
 }
 
-// A voter's answer to an earlier question must not confirm a later read: it
-// was given before the voter elected somebody else.
+// A voter's response to an earlier query must not confirm a later read: it was sent before the voter elected another
+// leader.
 func TestReadIgnoresOldAnswers(t *testing.T) {
 	c := seeded(t, 3, 1, sleepyLeader)
 	l := c.leadBy(1, "n1")
@@ -46,7 +46,7 @@ func TestReadIgnoresOldAnswers(t *testing.T) {
 	served := func(id placement.NodeID) uint64 { return c.node(id).host.confirm.served.Load() }
 	byN2, byN3 := served("n2"), served("n3")
 
-	// An early read asks the voters; their answers are on the way for long.
+	// An early read queries the voters. Their responses are delayed.
 	hold, pass := false, true
 	old.setIn(&hold)
 	early := make(chan error, 1)
@@ -64,8 +64,7 @@ func TestReadIgnoresOldAnswers(t *testing.T) {
 		t.Fatal("n1 has noticed; the schedule needs it to believe that it leads")
 	}
 
-	// The read that matters begins after v2 was acknowledged. Then the old
-	// answers arrive, and nothing else.
+	// The read under test begins after v2 was acknowledged. Then only the old responses arrive.
 	late := make(chan error, 1)
 	go func() { late <- l.ReadIndex(ctxFor(t, 700*time.Millisecond)) }()
 	joined := make(chan error, 1)
@@ -96,8 +95,8 @@ func TestReadIgnoresOldAnswers(t *testing.T) {
 	c.isolate("n1", false)
 }
 
-// Reads that join are answered once each: confirmed with what was acknowledged
-// before, or refused, also when the replica stops.
+// Each joined read completes exactly once: confirmed with all earlier acknowledged writes, or rejected, even when the
+// replica stops.
 func TestJoin(t *testing.T) {
 	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.Timing.Heartbeat = time.Second })
 	l := c.leader(1)
@@ -168,8 +167,7 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-// A voter that does not answer costs a few milliseconds, once: the other one is
-// asked, and asked first from then on.
+// An unresponsive voter costs a few milliseconds, once: the other one is queried, and queried first from then on.
 func TestSilentVoter(t *testing.T) {
 	c := seeded(t, 3, 1, sleepyLeader)
 	l := c.leadBy(1, "n1")
@@ -182,7 +180,7 @@ func TestSilentVoter(t *testing.T) {
 		if id == "n1" {
 			continue
 		}
-		// Its answers do not arrive; what it is asked does.
+		// It receives requests, but its responses are lost.
 		hold := false
 		c.node("n1").net.setIn(&hold)
 		began := c.node(id).host.confirm.served.Load()
@@ -200,8 +198,7 @@ func TestSilentVoter(t *testing.T) {
 	}
 }
 
-// Members without a vote must not confirm a read: both other voters may follow
-// somebody else.
+// Learners must not confirm a read: both other voters may follow another leader.
 func TestReadIgnoresLearners(t *testing.T) {
 	c := seeded(t, 5, 1, sleepyLeader)
 	l := c.leadBy(1, "n1")

@@ -24,7 +24,7 @@ func unhurried(t *testing.T, wait time.Duration) (*cluster, *Group) {
 	return c, l
 }
 
-// later proposes a command that nobody waits for, and says when it is done.
+// later proposes a deferred command, and signals when it is done.
 func later(t *testing.T, l *Group, x *fsm.Txn) <-chan error {
 	t.Helper()
 	done := make(chan error, 1)
@@ -102,13 +102,13 @@ func TestDeferredHurries(t *testing.T) {
 			t.Errorf("put %s: %+v %v", doc, res.Wire.Error, err)
 		}
 	}
-	// The lock waits to be let go, then somebody comes.
+	// The release is deferred first, then a waiter arrives.
 	done := later(t, l, prepared(t, l, "a"))
 	put("a")
 	if err := ended(t, "for a writer", done); err != nil {
 		t.Fatal(err)
 	}
-	// Somebody waits, then it comes.
+	// The waiter arrives first, then the release.
 	resolve := prepared(t, l, "b")
 	wrote := make(chan struct{})
 	go func() { defer close(wrote); put("b") }()
@@ -119,13 +119,13 @@ func TestDeferredHurries(t *testing.T) {
 	<-wrote
 	// A reader meets an intent.
 	done = later(t, l, prepared(t, l, "d"))
-	_ = l.resolveIntents(ctxFor(t, time.Second), &fsm.Footprint{Documents: []fsm.ReadKey{{Epoch: 1, Collection: 1, ID: "d"}}}, hlc.Max) // nobody answers for home here
+	_ = l.resolveIntents(ctxFor(t, time.Second), &fsm.Footprint{Documents: []fsm.ReadKey{{Epoch: 1, Collection: 1, ID: "d"}}}, hlc.Max) // no resolver here
 	if err := ended(t, "for a reader", done); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// A transaction neither waits for nor steps back from a lock whose release is deferred: both share an entry.
+// A transaction neither waits for nor yields to a lock whose release is deferred: both share an entry.
 func TestPrepareFollowsDeferredRelease(t *testing.T) {
 	_, l := unhurried(t, time.Hour)
 	resolve := prepared(t, l, "a")

@@ -1,23 +1,22 @@
-// Package shardgroup runs the Raft groups that live on this node.
+// Package shardgroup runs the Raft groups that have a replica on this node.
 //
-// It owns logs, votes, snapshots, leadership, proposals and reads; what an
-// entry means is package fsm's, and where members are is package placement's.
+// It owns logs, votes, snapshots, leadership, proposals and reads. Package fsm defines what an entry means, and
+// package placement decides where the members are.
 //
-// Life of a proposal: Propose, the scheduler gives it a timestamp and packs it
-// into an entry, a majority syncs the entry, fsm.Machine.Apply, the waiter
-// wakes.
+// Life of a proposal: Group.Propose queues the command, the scheduler assigns its timestamp and batches it into an
+// entry, a quorum syncs the entry, fsm.Machine.Apply applies it, and the caller gets the result. See writer.
 //
-// Life of a read: Group.Snapshot joins a leadership confirmation, a majority of the
-// voters confirms the term, the machine applies the commit index noted before, the
-// caller gets an fsm.Snapshot.
+// Life of a read: Group.Snapshot joins a leadership confirmation, a quorum of voters confirms the term, the state
+// machine applies the read index, intents are resolved, and the caller gets an fsm.Snapshot. See confirmation and
+// pendingRead.
 //
 // Life of a Host:
 //
-//	h, err := shardgroup.OpenHost(cfg)   // engines open, nothing runs yet
-//	err = h.Recover()                    // groups of earlier lives start
-//	g, err := h.StartGroup(spec)         // new ones; the same spec again is fine
-//	h.HandOver(ctx)                      // give leadership away before stopping
+//	h, err := shardgroup.OpenHost(cfg)   // opens the stores; no group runs yet
+//	err = h.Recover()                    // restarts the existing groups
+//	g, err := h.StartGroup(spec)         // starts a new group; idempotent
+//	h.HandOver(ctx)                      // transfers leadership before stopping
 //	h.Close()                            // joins every goroutine
 //
-// See DESIGN.md for what is on disk, the crash argument and the read protocol.
+// See DESIGN.md for the files on disk, the crash argument and the read protocol.
 package shardgroup

@@ -9,51 +9,46 @@ import (
 	"github.com/impossibledb/idb/fsm"
 )
 
-// elastic has large reads give way to short operations.
+// elastic throttles large reads in favor of short operations (client writes and reads by ID).
 //
-// Whoever reads for longer works in slices of a millisecond, and pays for each of them
-// before the next. All large reads of a node together have a share of its processors. The
-// share is all of them while no client writes or reads documents by ID, or while the
-// processors have time left. Otherwise it is halved every tenth of a second, down to an
-// eighth, and grows again when there is time left.
+// A large read runs in slices of a millisecond, and may sleep after each. All large reads of a node share a fraction
+// of its CPUs. The share is 1 while there are no short operations or the CPUs have idle time. Otherwise it is halved
+// every 100 ms, down to 1/8. It grows again when there is idle time.
 //
-// So a large read alone has its full speed, beside light work it takes what is left over,
-// and on a node that is busy it takes little, but always something.
+// So a large read runs at full speed on an idle node, uses the spare CPU under light load, and still makes progress
+// on a busy node.
 type elastic struct {
-	short atomic.Uint64 // short operations so far
+	short atomic.Uint64 // counts short operations
 
 	mu    sync.Mutex
-	share float64   // of the processors; guarded by mu
-	free  time.Time // when everything up to now is paid for; guarded by mu
+	share float64   // fraction of the CPUs; guarded by mu
+	free  time.Time // when the share will have covered all slices so far; guarded by mu
 
-	// The span of time that is being measured; guarded by mu.
+	// The current measurement interval; guarded by mu.
 	begun  time.Time
-	before uint64 // short operations up to its begin
-	busy   bool   // there were some in the last one
+	before uint64 // shortOps at its start
+	busy   bool   // the previous interval had short operations
 	used   processors
 
 	rested atomic.Int64 // nanoseconds
 }
 
 const (
-	// elasticSlice is how long a large read works without a look at others. They wait for it
-	// where all processors are taken.
+	// elasticSlice is how long a large read runs without yielding. When all CPUs are busy, short operations wait that
+	// long.
 	elasticSlice = time.Millisecond
-	// elasticSpan is how long is measured before the share changes.
+	// elasticSpan is the measurement interval, after which the share is adjusted.
 	elasticSpan = 100 * time.Millisecond
 	leastShare  = 1.0 / 8
-	// enoughLeft is the part of the processors' time that is left over when short operations
-	// need not wait.
+	// enoughIdle is the idle fraction of CPU time above which short operations do not queue.
 	enoughLeft = 1.0 / 8
-	// leastRest lets the runtime look at the network. It does so only when a processor has
-	// nothing else to do.
+	// minSleep lets the runtime poll the network, which it does only when a processor is idle.
 	leastRest = 50 * time.Microsecond
-	// mostRest bounds one rest, so that a request which is given up ends soon. What is not
-	// paid for then, the next slice pays.
+	// maxSleep bounds one sleep, so that a canceled request ends soon. The remainder carries over to the next slice.
 	mostRest = 100 * time.Millisecond
 )
 
-// pay rests for a slice of work.
+// throttle sleeps as long as a slice with this CPU time requires.
 func (e *elastic) pay(worked time.Duration) {
 	now := time.Now()
 	e.mu.Lock()
@@ -66,7 +61,7 @@ func (e *elastic) pay(worked time.Duration) {
 	}
 }
 
-// others says whether there are short operations.
+// hasShortOps reports whether the last interval had short operations.
 func (e *elastic) others(now time.Time) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -74,13 +69,13 @@ func (e *elastic) others(now time.Time) bool {
 	return e.busy
 }
 
-// measureLocked changes the share at the end of a span.
+// measureLocked adjusts the share at the end of an interval.
 func (e *elastic) measureLocked(now time.Time) {
 	if !e.begun.IsZero() && now.Sub(e.begun) < elasticSpan {
 		return
 	}
 	used, short := readProcessors(), e.short.Load()
-	if e.begun.IsZero() || now.Sub(e.begun) > 10*elasticSpan { // nobody has paid meanwhile
+	if e.begun.IsZero() || now.Sub(e.begun) > 10*elasticSpan { // no recent large read
 		e.share, e.busy = 1, false
 	} else {
 		e.busy = short != e.before
@@ -89,7 +84,7 @@ func (e *elastic) measureLocked(now time.Time) {
 	e.begun, e.before, e.used = now, short, used
 }
 
-// adjustLocked takes the part of the processors' time that was left over.
+// adjustLocked adjusts the share, given the idle fraction of CPU time.
 func (e *elastic) adjustLocked(left float64) {
 	if e.busy && left < enoughLeft {
 		e.share = max(e.share/2, leastShare)
@@ -98,7 +93,7 @@ func (e *elastic) adjustLocked(left float64) {
 	}
 }
 
-// restLocked is how long whoever has worked rests.
+// sleepTimeLocked charges a slice to the share and returns how long its reader must sleep.
 func (e *elastic) restLocked(now time.Time, worked time.Duration, processors int) time.Duration {
 	if !e.busy {
 		e.free = now
@@ -113,8 +108,7 @@ func (e *elastic) restLocked(now time.Time, worked time.Duration, processors int
 	return min(max(e.free.Sub(now), leastRest), mostRest)
 }
 
-// LargeReads tells the share of the processors that large reads have together, and how long
-// they have rested for short operations since the start.
+// LargeReads returns the CPU share of large reads, and how long they have slept since the start.
 func (h *Host) LargeReads() (share float64, rested time.Duration) {
 	h.elastic.mu.Lock()
 	defer h.elastic.mu.Unlock()
@@ -125,7 +119,7 @@ func (h *Host) LargeReads() (share float64, rested time.Duration) {
 	return share, time.Duration(h.elastic.rested.Load())
 }
 
-// paced has a read of ranges work in slices. Single documents are soon read.
+// throttled adds throttling to a footprint with ranges. Point reads are too short to need it.
 func (h *Host) paced(f fsm.Footprint) fsm.Footprint {
 	if len(f.Ranges) > 0 && !h.cfg.Unpaced {
 		f.Pacer = &sliced{of: &h.elastic}
@@ -133,15 +127,15 @@ func (h *Host) paced(f fsm.Footprint) fsm.Footprint {
 	return f
 }
 
-// sliced is one read in slices.
+// throttledRead divides one read into slices.
 type sliced struct {
 	of    *elastic
 	rows  uint
 	begun time.Time
-	had   time.Duration // threadTime at the begin
+	had   time.Duration // threadTime at the start of the slice
 }
 
-// Pace is fsm.Footprint's.
+// Pace is called before every row. It sleeps at the end of a slice.
 func (s *sliced) Pace() {
 	if s.rows++; s.rows%16 != 1 {
 		return
@@ -156,11 +150,11 @@ func (s *sliced) Pace() {
 	s.begun, s.had = time.Now(), threadTime()
 }
 
-// workedOf is how long a slice had a processor. While it waited for the disk, or for a processor,
-// it was in nobody's way. If the read has changed its thread meanwhile, which it does only after it
-// has waited, the two times of threads have nothing to do with each other.
+// cpuTimeOf estimates the CPU time of a slice from its elapsed time and the difference of two thread times. Waits for
+// the disk or a CPU delay no other work and do not count. After a wait the goroutine may run on another thread, and
+// the difference is then meaningless.
 func workedOf(passed, thread time.Duration) time.Duration {
-	// The two clocks are not read at one moment: the thread's may show a little more.
+	// The clocks are read at different instants, so the thread time may be slightly larger.
 	if thread > 0 && thread <= passed+elasticSlice {
 		return min(thread, passed)
 	}

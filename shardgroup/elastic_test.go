@@ -15,7 +15,7 @@ func TestElasticShare(t *testing.T) {
 		busy       bool
 		left, want float64
 	}{
-		{false, 0, 1}, // nobody to give way to
+		{false, 0, 1}, // no short operations
 		{true, 0.5, 1},
 		{true, 0, 0.5},
 		{true, 0.1, 0.25},

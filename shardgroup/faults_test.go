@@ -317,8 +317,8 @@ func openTestLogAt(t *testing.T, dir string) *seglog.Log {
 	return e
 }
 
-// A full disk refuses writes, moves leadership to where there is space, keeps
-// serving reads, and is left behind when space is back.
+// A node with a full disk rejects writes, transfers leadership to a node with space, keeps serving reads, and
+// recovers when space is back.
 func TestDiskFull(t *testing.T) {
 	var free [4]atomic.Uint64
 	const reserve = 100 << 20
@@ -341,7 +341,7 @@ func TestDiskFull(t *testing.T) {
 	c.must(1, write(api.OpPut, "b", body))
 	c.equal(1) // the full node still takes entries, from its reserve
 
-	// Now there is no room for anybody.
+	// Now all disks are full.
 	for i := 1; i <= 3; i++ {
 		free[i].Store(reserve / 2)
 	}
@@ -371,7 +371,7 @@ func TestDiskFull(t *testing.T) {
 	for i := range 10 {
 		c.must(1, write(api.OpPut, fmt.Sprintf("d%d", i), body))
 	}
-	if n, _, _ := c.group(behind, 1).Machine().Count(1); n > had+1 { // one may have been on its way
+	if n, _, _ := c.group(behind, 1).Machine().Count(1); n > had+1 { // one may have been in flight
 		t.Errorf("a node without space went from %d to %d documents", had, n)
 	}
 	free[behind[1]-'0'].Store(10 * reserve)
@@ -406,7 +406,7 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// blockingFS holds up every sync while it is told to.
+// blockingFS blocks every sync on demand.
 type blockingFS struct {
 	gate atomic.Pointer[chan struct{}]
 }
@@ -468,7 +468,7 @@ func TestWatchdogEndsStalledNode(t *testing.T) {
 	}
 }
 
-// failingFS fails syncs when told to.
+// failingFS fails syncs on demand.
 type failingFS struct{ fail atomic.Bool }
 
 func (f *failingFS) MaybeError(op errorfs.Op) error {
@@ -515,8 +515,7 @@ func TestDigestMismatchHalts(t *testing.T) {
 	body := raw(t, map[string]any{"v": 1})
 	c.must(1, write(api.OpPut, "a", body))
 	c.equal(1)
-	// The leader says that replicas had another digest than they had; n1 would
-	// halt too, so only n3 is told: its machine gets an entry of its own.
+	// A wrong digest from the leader would halt n1 too. So only n3 diverges: its state machine gets an extra entry.
 	g := c.group("n3", 1)
 	at := g.Machine().Applied()
 	d := g.Machine().DigestCommand()
@@ -551,7 +550,7 @@ func TestDigestMismatchHalts(t *testing.T) {
 	_ = l
 }
 
-// Digests are compared without anybody asking.
+// Digests are compared automatically.
 func TestDigestsAreCompared(t *testing.T) {
 	c := seeded(t, 3, 1, func(id placement.NodeID, cfg *Config) {
 		steady(id, cfg)
@@ -568,7 +567,7 @@ func TestDigestsAreCompared(t *testing.T) {
 	c.equal(1)
 }
 
-// What a leader promised to a reader its successor keeps.
+// A new leader honors the timestamps that its predecessor closed.
 func TestReadAtPromise(t *testing.T) {
 	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.Timing.Heartbeat = time.Second })
 	l := c.leadBy(1, "n1")
@@ -576,7 +575,7 @@ func TestReadAtPromise(t *testing.T) {
 		return c.must(1, write(api.OpPut, "a", raw(t, map[string]any{"v": v})))
 	}
 	put(1)
-	// A promise in the future of every clock.
+	// A closed timestamp in the future of every clock.
 	ts := l.host.cfg.Clock.Now().Add(time.Hour)
 	if err := l.readAt(ctxFor(t, 2*time.Second), ts, nil); err != nil {
 		t.Fatal(err)
@@ -603,7 +602,7 @@ func TestReadAtPromise(t *testing.T) {
 	}
 	c.restart(n)
 
-	// Reads and writes race; a read at T sees the same whenever it looks.
+	// Reads and writes race. A read at T is repeatable.
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Add(1)
@@ -643,8 +642,7 @@ func TestReadAtPromise(t *testing.T) {
 	wg.Wait()
 }
 
-// A read at a timestamp waits for what is on its way to the documents that it
-// reads, and for nothing else.
+// A read at a timestamp waits for writes in flight to the documents that it reads, and for nothing else.
 func TestReadAtWaitsForItsDocuments(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)
@@ -723,7 +721,7 @@ func TestReadAtWaitsForItsDocuments(t *testing.T) {
 			t.Errorf("%s: the second entry has landed: %v", name, err)
 		}
 	}
-	// What nobody waits for any more is its caller's again, and not looked at.
+	// The command of an expired proposal belongs to its caller again, and must not be read.
 	gone := fly(ts, write(api.OpPut, "z", nil))
 	l.writer.step(func(s *leader.Scheduler) {
 		s.Expire(time.Now().Add(time.Hour), time.Second, ErrTimeout, ErrOutcomeUnknown)
@@ -742,9 +740,8 @@ func TestReadAtWaitsForItsDocuments(t *testing.T) {
 	}
 }
 
-// A leader that has lost an entry is being deposed, though it has not noticed
-// yet: the entry may still be committed, with a timestamp below the floor. A
-// reader that was promised that time would not have seen it.
+// A leader that has an entry with an unknown outcome is being deposed, though it has not noticed yet. The entry may
+// still be committed, with a timestamp below the floor. A read at that timestamp would have missed it.
 func TestNoPromiseBesideLostEntry(t *testing.T) {
 	c := seeded(t, 3, 1, nil)
 	l := c.leader(1)
@@ -768,7 +765,7 @@ func TestNoPromiseBesideLostEntry(t *testing.T) {
 	}
 }
 
-// A queue that is full refuses; what was taken is done.
+// A full queue rejects commands. The accepted ones complete.
 func TestOverload(t *testing.T) {
 	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.QueueCommands = 50 })
 	l := c.leader(1)
@@ -804,8 +801,7 @@ func TestOverload(t *testing.T) {
 	}
 }
 
-// Without a majority a proposal's outcome is unknown after a while, and a read
-// is refused, never answered.
+// Without a quorum a proposal times out with an unknown outcome, and a read is rejected, never served.
 func TestNoMajority(t *testing.T) {
 	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.ProposalTimeout = 300 * time.Millisecond })
 	l := c.leadBy(1, "n1")
@@ -905,12 +901,13 @@ func TestPreferAnother(t *testing.T) {
 	}
 }
 
-// TestLeadsAgainBeforeTheTransferEnds has a node lead again while raft still waits
-// for the answer to the transfer by which it lost the leadership.
+// TestLeadsAgainBeforeTheTransferEnds has a node lead again while raft still waits for the response to the transfer
+// by which it lost the leadership.
 func TestLeadsAgainBeforeTheTransferEnds(t *testing.T) {
 	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.Timing.Heartbeat = time.Second })
 	g := c.leadBy(1, "n1")
-	// Raft offers the leadership only after it has processed n2's answer to the last entry. A commit without n3 proves that.
+	// Raft starts the transfer only after it has processed n2's response to the last entry. A commit without n3
+	// proves that.
 	c.isolate("n3", true)
 	c.must(1, write(api.OpPut, "a", raw(t, map[string]any{"v": 1})))
 	// The offer uses the connection for votes and confirmations, whose handshake must not be held back.
@@ -938,8 +935,7 @@ func TestLeadsAgainBeforeTheTransferEnds(t *testing.T) {
 	c.wait("n1 to lead again", g.IsLeader)
 }
 
-// Leadership that is offered again and again to a member that does not answer
-// does not keep the leader from being one later.
+// Repeated transfers to an unresponsive member do not keep the node from leading in a later term.
 func TestTransferToNobody(t *testing.T) {
 	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.Timing.Heartbeat = time.Second })
 	body := raw(t, map[string]any{"v": 1})

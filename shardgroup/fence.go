@@ -12,25 +12,26 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// ErrFenceRefused: writes have been kept back for long enough, there are too many
-// fences, or a partition comes or goes; nothing is fenced. Ask again after a pause.
+// ErrFenceRejected: writes have already been fenced for too long, there are too many fences, or a partition is
+// moving; nothing was fenced. Retry after a pause.
 var ErrFenceRefused = errors.New("shardgroup: writes were kept back for too long for another fence, or a partition moves")
 
-// ErrFenceBroken: the fence had ended before the promise: by its time, or because
-// leadership or an entry was lost. Nothing was promised.
+// ErrFenceBroken: the fence expired, or leadership or an entry was lost, before CloseAndRelease. No timestamp was
+// closed.
 var ErrFenceBroken = errors.New("shardgroup: the fence was broken before the promise")
 
-// Kept is what a group counts of one collection.
+// CollectionCount holds the counters that a group maintains for one collection.
 type Kept struct {
 	Documents, Bytes uint64
-	Bound            placement.Epoch // the count is not for a request that was routed by an older one
+	Bound            placement.Epoch // the count is invalid for a request that was routed by an older epoch
 }
 
-// Fence keeps writes into these collections (nil: into any) from getting
-// timestamps, until Redeem or Release, or until leader.Limits.Fence has passed. It answers when
-// everything that has one is applied: how far the machine is, who is about to
-// write there, and the kept counts of the collections in counts. Whether this
-// node led all the time is for Redeem to find out.
+// Fence starts a write fence: writes to these collections (nil means all) get no timestamp until CloseAndRelease or
+// ReleaseFence, or until leader.Limits.Fence expires.
+//
+// It waits until all entries that already have timestamps are applied. It then returns the group clock, the undecided
+// transactions that write to the collections, and the counters of the collections in counts. Fence does not confirm
+// leadership; CloseAndRelease does. The type fence in package leader describes the protocol.
 func (g *Group) Fence(ctx context.Context, collections, counts []placement.CollectionID) (txn.Fenced, []Kept, error) {
 	if _, err := g.term(ctx); err != nil {
 		return txn.Fenced{}, nil, err
@@ -55,8 +56,8 @@ func (g *Group) Fence(ctx context.Context, collections, counts []placement.Colle
 	}
 	kept := make([]Kept, len(counts))
 	whole, err := g.Wholly(func() (err error) {
-		// The list comes before the counts: what is resolved meanwhile was listed,
-		// or counts.
+		// List the transactions before reading the counters. A transaction that is resolved in between is then
+		// listed, counted or both, but never missed.
 		now := g.undecided(collections)
 		f.Clock, f.Undecided = now.Clock, now.Undecided
 		for i, c := range counts {
@@ -77,22 +78,22 @@ func (g *Group) Fence(ctx context.Context, collections, counts []placement.Colle
 	return f, kept, nil
 }
 
-// Wholly reads something of the group as a whole. Not whole: it may lack a partition that was
-// fenced, or complete here and not owned yet. Who asks by a map with the partition in this group
-// asks after it was complete.
+// ReadWhole calls read, which reads state of the whole group. whole is false if the result may lack a partition that
+// is moving: one that is fenced, or fully copied here but not yet owned. A request whose placement map assigns a
+// partition to this group always arrives after the copy is complete.
 func (g *Group) Wholly(read func() error) (whole bool, err error) {
 	applied := g.machine.Applied()
 	if err := read(); err != nil || mutant.On(mutant.MovedHalfSeen) {
 		return err == nil, err
 	}
-	if g.machine.HandsOver() { // first, for it may come in between
+	if g.machine.HandsOver() { // checked first, because the partition may arrive between the checks
 		return false, nil
 	}
 	_, owned := g.machine.Owned()
 	return g.machine.Here(applied, owned...) == nil, nil
 }
 
-// undecided is the machine's clock, and who is about to write there.
+// undecided returns the group clock and the undecided transactions that write to the collections.
 func (g *Group) undecided(collections []placement.CollectionID) (f txn.Fenced) {
 	holders, clock := g.machine.Undecided(collections)
 	f.Clock = clock
@@ -102,9 +103,9 @@ func (g *Group) undecided(collections []placement.CollectionID) (f txn.Fenced) {
 	return f
 }
 
-// Redeem ends a fence with a promise: if it was unbroken until now, nothing that
-// it was to keep back is written at or below p.To. The promise is in the log when
-// Redeem returns nil, in the term of the fence: nobody else has led in between.
+// CloseAndRelease closes the timestamp p.To and ends the fence. If the fence was still intact, no write that it
+// covered gets a timestamp at or below p.To. A nil result means that p was committed in the fence's term, which
+// proves that no other leader existed in between.
 func (g *Group) Redeem(ctx context.Context, term, token uint64, p fsm.Promise) error {
 	if _, err := g.term(ctx); err != nil {
 		return err
@@ -130,7 +131,7 @@ func (g *Group) Redeem(ctx context.Context, term, token uint64, p fsm.Promise) e
 	return out.Err
 }
 
-// Release ends a fence without a promise.
+// ReleaseFence ends a fence without closing a timestamp.
 func (g *Group) Release(term, token uint64) {
 	g.writer.step(func(s *leader.Scheduler) { s.Release(term, token) })
 }

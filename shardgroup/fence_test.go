@@ -79,8 +79,8 @@ func TestFence(t *testing.T) {
 	}
 }
 
-// TestFenceEnds: by its time, if nobody redeems it; and a write that has been
-// kept back for long lets nobody begin another.
+// TestFenceEnds checks that an unreleased fence expires, and that new fences are rejected once a write has been
+// fenced for long.
 func TestFenceEnds(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	defer c.close()
@@ -142,8 +142,8 @@ func TestFenceEndsWithLeadership(t *testing.T) {
 	}
 }
 
-// Clocks stay near the wall's, however often the leader changes: each begins
-// above what the one before has promised. One wrong clock may have driven them ahead before.
+// Clocks stay near the wall clock however often the leader changes, although each leader starts above its
+// predecessor's ceiling. A wrong clock may have pushed them ahead earlier.
 func TestNewLeadersStayNearTheWall(t *testing.T) {
 	for _, before := range []time.Duration{0, hlc.Tolerance + time.Second} {
 		c := seeded(t, 3, 1, nil)

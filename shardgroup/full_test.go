@@ -51,7 +51,7 @@ func TestFullDiskEndsTransactions(t *testing.T) {
 	}
 }
 
-// A full disk does not refuse what makes room.
+// A full disk does not reject commands that free space.
 func TestFullDiskTakesDrops(t *testing.T) {
 	c, fill := smallDisk(t)
 	h := c.node("n1").host
@@ -81,7 +81,7 @@ func TestFullDiskTakesDrops(t *testing.T) {
 	}
 }
 
-// The move of a partition ends on a full disk too: nobody serves the partition before.
+// A partition move also ends on a full disk, because no group serves the partition until then.
 func TestFullDiskEndsMoves(t *testing.T) {
 	c, fill := smallDisk(t)
 	c.must(1, fsm.Command{Raise: &fsm.Raise{To: placement.Level2}})

@@ -14,9 +14,8 @@ import (
 	"github.com/impossibledb/idb/shardgroup/transport"
 )
 
-// Group is one replica of one shard group. Propose and the reads work on the
-// leader only; the machine applies on every replica, always from raft's own
-// goroutine.
+// Group is one replica of one shard group. Proposals and linearizable reads work only on the leader. The state
+// machine applies entries on every replica, always from raft's FSM goroutine.
 type Group struct {
 	replica
 	spec        GroupSpec
@@ -28,25 +27,25 @@ type Group struct {
 	resolved    resolvedHere
 	maintenance maintenance
 	locks       lockBook
-	shared      atomic.Pointer[sharedFlush] // of the snapshot that is to be taken; nil: it flushes alone
+	shared      atomic.Pointer[sharedFlush] // for the next snapshot; nil: the group flushes on its own
 
 	recovery recoveryCounts
 
-	// short is why the leader refuses writes although its own disk has space:
-	// the members with space are no majority. nil: they are one.
+	// quorumFull is set while the members with free disk space do not form a quorum. The leader then rejects writes
+	// with it, even if its own disk has space.
 	short atomic.Pointer[DiskFullError]
 
 	ran running // how long the group has run
 
-	record    chan struct{}                    // of capacity 1; full while the group's record is written, which waits for the disk
+	record    chan struct{}                    // semaphore; held while the group record is written to disk
 	applying  atomic.Pointer[time.Time]        // when Apply began its batch; nil: it is idle
 	applyTime atomic.Int64                     // in nanoseconds
-	unbuilt   chan struct{}                    // of capacity 1; wakes the leader's build of indexes
-	building  atomic.Bool                      // phaseBuilding: no votes are given
-	preferred atomic.Pointer[placement.NodeID] // who should lead; never nil
+	unbuilt   chan struct{}                    // capacity 1; wakes the leader's index builder
+	building  atomic.Bool                      // phaseBuilding: the replica grants no votes
+	preferred atomic.Pointer[placement.NodeID] // the preferred leader; never nil
 }
 
-// openGroup brings the group's stores in order and starts raft.
+// openGroup recovers and checks the group's stores, and starts raft.
 func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 	g := &Group{spec: spec, record: make(chan struct{}, 1), unbuilt: make(chan struct{}, 1)}
 	g.preferred.Store(&spec.Preferred)
@@ -72,7 +71,7 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 	g.machine, err = fsm.Open(fsm.Options{
 		Group: spec.ID, Engine: h.state, Logger: h.cfg.Logger, Locate: h.cfg.Locate,
 		OnMark: func(index uint64, k fsm.Mark, pin func() (*fsm.Survey, error)) {
-			if index > before { // else it is of an earlier life, and nobody waits
+			if index > before { // an older entry is being replayed after a restart, and has no waiter
 				h.surveys.applied(spec.ID, index, k, pin)
 			}
 		},
@@ -145,9 +144,9 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 	return g, nil
 }
 
-// readMembers finds the configuration that is in force where the state is, which
-// may be further than the marker. Raft comes there only when the first entry of a
-// term is committed, and a follower may need a snapshot before it can confirm that.
+// readMembers finds the configuration as of the applied index, which may be past the snapshot marker. Raft replays
+// that far only after the first entry of a term commits, and a follower may need a snapshot before it can acknowledge
+// that entry.
 func (g *Group) readMembers() error {
 	mark := g.snaps.marker()
 	g.configure(mark.confIndex, mark.conf)
@@ -164,11 +163,10 @@ func (g *Group) readMembers() error {
 	return nil
 }
 
-// ahead says whether raft may send entries to the followers while the log
-// writes them. raft then counts this node's vote too early, so a follower's
-// answer is held back until the entries are on disk here (RaftOptions.Durable):
-// a group that needs no answer cannot go ahead. A configuration is waited for,
-// because it may be one that needs none.
+// mayWriteAsync reports whether raft may replicate entries while the local log is still writing them (Raft thesis,
+// section 10.2.1). Raft then counts the leader's own copy too early. To compensate, the transport delays each
+// follower's response until the entries are durable here (RaftOptions.Durable). A group with one voter needs no
+// response, so it must write synchronously. So must a configuration entry, which may leave one voter.
 func (g *Group) ahead(logs []*raft.Log) bool {
 	if !g.running.Load() || g.raft.State() != raft.Leader {
 		return false
@@ -181,8 +179,8 @@ func (g *Group) ahead(logs []*raft.Log) bool {
 	return len(g.voters()) > 1
 }
 
-// bootstrap writes the group's first entry, the same on all members, if there
-// is nothing yet. It may be repeated after a crash at any point.
+// bootstrap writes the group's first entry, which is the same on all members, if the log is empty. It is safe to
+// repeat after a crash at any point.
 func bootstrap(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, c raft.Configuration) error {
 	list, err := snaps.List()
 	if err != nil {
@@ -202,18 +200,18 @@ func bootstrap(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotS
 	return err
 }
 
-// ID is the group's.
+// ID returns the group's ID.
 func (g *Group) ID() placement.GroupID { return g.id }
 
-// Spec is what the group was started with. Preferred may have changed since.
+// Spec returns the spec that the group was started with. Preferred may have changed since.
 func (g *Group) Spec() GroupSpec { return g.spec }
 
-// Preferred is the member that should lead when nothing speaks against it.
+// Preferred returns the preferred leader.
 func (g *Group) Preferred() placement.NodeID { return *g.preferred.Load() }
 
-// Prefer changes it, on this node. The other members are told by others, and
-// may be told later: until then leadership can be handed over once too often.
-// It is remembered before it counts, so that the group starts by it.
+// Prefer changes the preferred leader on this node. The other members are updated separately and possibly later,
+// which can cause one needless leadership transfer. The change is persisted before it takes effect, so that it also
+// applies after a restart.
 func (g *Group) Prefer(n placement.NodeID) error {
 	g.record <- struct{}{}
 	defer func() { <-g.record }()
@@ -227,7 +225,7 @@ func (g *Group) Prefer(n placement.NodeID) error {
 	return nil
 }
 
-// remember writes the group's record. The caller has filled g.record.
+// saveSpec writes the group record. The caller holds g.record.
 func (g *Group) remember(preferred placement.NodeID, building bool) error {
 	spec := g.spec
 	spec.Preferred, spec.phase = preferred, phaseWhole
@@ -237,15 +235,13 @@ func (g *Group) remember(preferred placement.NodeID, building bool) error {
 	return g.host.remember(spec)
 }
 
-// Machine is the group's state as this replica has it, for who looks at replicas:
-// metrics and tests. Who reads documents takes a Snapshot.
+// Machine returns this replica's state machine, for metrics and tests. To read documents, use Snapshot.
 func (g *Group) Machine() *fsm.Machine { return g.machine }
 
-// becomeLeader is called when the first entry of a term is applied, before
-// anything is served in it.
+// becomeLeader is called after the first entry of a term is applied, and before any request is served in that term.
 func (g *Group) becomeLeader(term uint64) {
 	g.promise.reset()
-	g.promise.awaitCeiling(g.host.ctx) // or its writes would be dated in the future
+	g.promise.awaitCeiling(g.host.ctx) // otherwise writes would get timestamps in the future
 	g.writer.open(term, g.machine.Clock(), g.machine.Ceiling())
 	g.maintenance.begin(term)
 }
@@ -266,7 +262,7 @@ func (g *Group) lostError() error {
 // close stops the group and joins everything it started.
 func (g *Group) close() {
 	g.shutdown()
-	g.maintenance.end() // a term that began while raft was stopping
+	g.maintenance.end() // a term may have begun while raft was stopping
 	g.logs.close()
 	g.snaps.close()
 }
@@ -281,7 +277,7 @@ func (g *Group) RaftStatus() api.GroupStatus {
 	return s
 }
 
-// Status is what this replica knows of itself. It reads no rows.
+// Status returns this replica's local status. It reads no rows.
 func (g *Group) Status() api.GroupStatus {
 	s := g.RaftStatus()
 	st := g.machine.Totals()

@@ -124,8 +124,7 @@ func TestHeadStartEnds(t *testing.T) {
 	}
 }
 
-// Starting a group again is fine, with other members it is refused, and a
-// stranger cannot be started at all.
+// Starting a group again succeeds, but not with other members. A non-member cannot start it at all.
 func TestStartGroupAgain(t *testing.T) {
 	c := newCluster(t, 1, 1, nil)
 	h := c.node("n1").host
@@ -167,8 +166,7 @@ func TestHandOver(t *testing.T) {
 	}
 }
 
-// A history that was kept for ever is forgotten once its retention is shortened, also if nobody
-// writes to the group any more.
+// History that was kept forever expires once its retention is shortened, even if the group gets no more writes.
 func TestForgettingLater(t *testing.T) {
 	var asked atomic.Int64
 	var short atomic.Bool
@@ -218,7 +216,7 @@ func TestForgetting(t *testing.T) {
 		t.Errorf("the document: version %d, %v", d.Version, err)
 	}
 	c.equal(1)
-	// A scan of a group that nobody writes to reads at its clock.
+	// A scan of an idle group reads at the group clock.
 	l := c.leader(1)
 	if _, history := l.Machine().Horizons(); len(history) != 1 || history[0].Collection != 1 || history[0].At > l.Machine().Clock() {
 		t.Errorf("history is kept from %v on, and the clock is at %d", history, l.Machine().Clock())
@@ -242,11 +240,10 @@ func TestForgetting(t *testing.T) {
 	})
 }
 
-// A new leader holds what its predecessor acknowledged, and does not know yet
-// that it is committed: its machine lacks it. Until an entry of its own term is
-// applied it answers nothing.
+// A new leader has the entries that its predecessor acknowledged, but has not applied them, because it does not know
+// that they are committed. It serves nothing until an entry of its own term is applied.
 func TestNewLeaderKnowsWhatItInherited(t *testing.T) {
-	// A look at the disk's free space would let entries in again.
+	// A check of the free space would admit entries again.
 	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.SpaceInterval = time.Hour })
 	for round := 1; ; round++ {
 		l := c.leadBy(1, "n1")
@@ -254,8 +251,8 @@ func TestNewLeaderKnowsWhatItInherited(t *testing.T) {
 		if r, err := l.Propose(ctxFor(t, 5*time.Second), write(api.OpPut, key, raw(t, map[string]any{"v": 1}))); err != nil || r.Wire.Error != nil {
 			t.Fatal(err, r.Wire.Error)
 		}
-		// The old leader is gone before it can say what is committed, and the
-		// others take no entries: whoever is elected cannot commit its first.
+		// The old leader stops before it can send its commit index, and the others reject entries. So the new leader
+		// cannot commit its first entry.
 		c.isolate("n1", true)
 		held := errors.New("held back by the test")
 		var next *Group

@@ -10,8 +10,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// A read may begin while a partition is not the group's, and end when it is. The partition has
-// brought a prepared transaction: whoever looked for one before has not found it.
+// A read may begin before the group owns a partition, and end afterward. The partition has brought a prepared
+// transaction, which the read's earlier check missed.
 func TestReadsBesideHandOver(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	g := c.leader(1)
@@ -59,7 +59,7 @@ func TestReadsBesideHandOver(t *testing.T) {
 	_, _, err = long.Count(0)
 	refused("count", err)
 
-	// Whoever begins now sees it.
+	// A read that begins now sees it.
 	if _, _, err := g.Fence(ctx, ones, ones); err != nil {
 		t.Error(err)
 	}

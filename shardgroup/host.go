@@ -22,16 +22,15 @@ import (
 
 // Host runs the replicas of one node over one log and one state engine.
 //
-// Everything here stops in this order: groups, the host's own goroutines,
-// the engines. After a fatal error nothing leaves the node any more, but
-// goroutines that wait for a broken disk may never return.
+// Shutdown order: the groups, the host's own goroutines, the engines. After a fatal error the node sends no more
+// messages, but goroutines that are blocked on a failed disk may never return.
 type Host struct {
 	cfg     Config
 	log     hclog.Logger
 	logs    *seglog.Log
 	state   *mvcc.Engine
 	stable  StableStore
-	places  *sealedStore // until StartPlacement takes it; nil: there is none yet
+	places  *sealedStore // until StartPlacement takes it; nil: none exists yet
 	confirm *confirmer
 	surveys *surveyor
 	clock   *stopwatch
@@ -43,10 +42,10 @@ type Host struct {
 	bg     sync.WaitGroup
 
 	full     atomic.Bool            // free space is below the reserve
-	fullAt   atomic.Uint64          // the timestamp at which it last became full
-	fullWhy  atomic.Pointer[string] // nil: it never was
-	refilled atomic.Int64           // of clock; when the spare space was tried and not had; 0: it was had
-	critical atomic.Bool            // and below what entries of others may use
+	fullAt   atomic.Uint64          // the timestamp at which the disk last became full
+	fullWhy  atomic.Pointer[string] // nil: the disk was never full
+	refilled atomic.Int64           // stopwatch time of the last failed Spare.Refill; 0: it succeeded
+	critical atomic.Bool            // free space is too low even for replicated entries
 	dead     atomic.Bool            // fatal was called
 	fatalErr atomic.Pointer[error]
 
@@ -58,15 +57,15 @@ type Host struct {
 	starting  map[placement.GroupID]bool   // guarded by mu
 	closed    bool                         // guarded by mu
 
-	sending  pace          // of snapshots
-	incoming sync.Mutex    // held while a snapshot that comes is counted, with those that are coming
-	elastic  elastic       // large reads and index builds
-	building chan struct{} // of capacity 1; full while a group's index is built
-	revising chan struct{} // of capacity 1; full while a group revises its index entries in memory
+	sending  pace          // limits the rate of outgoing snapshots
+	incoming sync.Mutex    // serializes the space checks of incoming snapshots
+	elastic  elastic       // throttles large reads and index builds
+	building chan struct{} // semaphore; held during a step of an index build
+	revising chan struct{} // semaphore; held while a group revises its in-memory index entries
 
-	trimming chan struct{} // of capacity 1; full while logs are trimmed, and while a replica is thrown away
+	trimming chan struct{} // semaphore; held while logs are truncated or a replica is deleted
 
-	byID sync.Map // placement.GroupID -> *replica; what other nodes may ask about
+	byID sync.Map // placement.GroupID -> *replica, for requests from other nodes
 }
 
 // OpenHost opens the node's engines. No group runs before Recover or StartGroup.
@@ -91,7 +90,7 @@ func OpenHost(cfg Config) (*Host, error) {
 	return h, nil
 }
 
-// newHost opens nothing yet. cfg has its defaults.
+// newHost returns a Host whose stores are not open yet. cfg must have its defaults.
 func newHost(cfg Config) *Host {
 	h := &Host{
 		cfg:      cfg,
@@ -119,12 +118,12 @@ func (h *Host) openStores() (err error) {
 		}
 	}
 	o := seglog.Options{Owner: h.owner(), Existing: cfg.Life > 1, Keys: cfg.Keys}
-	// The log is cut by whole segments, so larger ones would leave followers much less than the bound allows.
+	// The log is truncated by whole segments. Larger ones would leave followers much less than the budget allows.
 	o.MaxSegment = min(seglog.DefaultMaxSegment, cfg.LogBytes/8)
 	if h.logs, err = openNodeLog(cfg.FS, cfg.path("log"), o, h.log, h.fatal); err != nil {
 		return err
 	}
-	// What has been begun is opened, and never made anew.
+	// A store that was once initialized must be opened, never re-created.
 	begun := cfg.Life > 1 || cfg.Life == 1 && h.Begun()
 	if begun {
 		if err := h.checkState(cfg.path("state")); err != nil {
@@ -155,7 +154,7 @@ func (h *Host) openStores() (err error) {
 	if h.stable, err = cfg.Stable(votes); err != nil {
 		return err
 	}
-	// bbolt syncs its file, and not the directory that has its name.
+	// bbolt syncs its file, but not the parent directory.
 	if err := vfs.SyncDir(cfg.FS, cfg.Dir); err != nil {
 		return err
 	}
@@ -176,7 +175,7 @@ func (h *Host) openStores() (err error) {
 	return h.writeStamps()
 }
 
-// findPlacement opens the placement group's store if there is one already.
+// findPlacement opens the placement group's store if it exists.
 func (h *Host) findPlacement() error {
 	if h.cfg.Life == 0 {
 		return nil
@@ -195,7 +194,7 @@ func (h *Host) findPlacement() error {
 	}
 	h.places = store
 	if _, err := store.Get(stampKey); err != nil && !placed {
-		return nil // a crash came before the stamp, and before any promise
+		return nil // the node crashed before it wrote the stamp, so it never voted or acknowledged an entry
 	}
 	if err := h.checkVotes(path, store); err != nil {
 		return err
@@ -222,7 +221,7 @@ func (h *Host) closeStores() error {
 		}
 		err := h.state.Close()
 		if !dead && err != nil && h.dead.Load() {
-			// The disk failed in the middle of that.
+			// The disk failed during Close.
 			if !h.cfg.JoinAfterFatal {
 				return errors.Join(append(errs, err)...)
 			}
@@ -241,8 +240,7 @@ func (h *Host) closeStores() error {
 	return errors.Join(errs...)
 }
 
-// Recover starts the groups that earlier lives of this node were members of.
-// The placement group is not among them: see StartPlacement.
+// Recover restarts the shard groups that have a replica on disk. For the placement group, see StartPlacement.
 func (h *Host) Recover() error {
 	ids := h.logs.Groups(keyGroup)
 	errs := make([]error, len(ids))
@@ -274,9 +272,8 @@ func (h *Host) recoverGroup(id placement.GroupID) error {
 	return err
 }
 
-// StartGroup starts this node's replica of a group. The group is remembered
-// before it starts, and started again by Recover. If it runs already with the
-// same members it is answered as it is.
+// StartGroup starts this node's replica of a group. The spec is persisted first, so Recover restarts the group. If
+// the group already runs with the same members, StartGroup returns it.
 func (h *Host) StartGroup(spec GroupSpec) (*Group, error) {
 	if err := spec.validate(); err != nil {
 		return nil, err
@@ -308,8 +305,7 @@ func (h *Host) StartGroup(spec GroupSpec) (*Group, error) {
 	return h.startTaken(spec)
 }
 
-// startTaken starts a replica of a group that the caller has marked as being
-// started.
+// startReserved starts a replica of a group that the caller has marked as starting.
 func (h *Host) startTaken(spec GroupSpec) (*Group, error) {
 	g, err := h.start(spec)
 	h.mu.Lock()
@@ -329,7 +325,7 @@ func (h *Host) startTaken(spec GroupSpec) (*Group, error) {
 	return g, nil
 }
 
-// start remembers the group and opens it.
+// start persists the spec and opens the group.
 func (h *Host) start(spec GroupSpec) (*Group, error) {
 	if err := h.remember(spec); err != nil {
 		return nil, err
@@ -337,7 +333,7 @@ func (h *Host) start(spec GroupSpec) (*Group, error) {
 	return openGroup(h, spec)
 }
 
-// remember writes the group's record, if it is another one than before.
+// saveSpec writes the group record if it has changed.
 func (h *Host) remember(spec GroupSpec) error {
 	key, record := groupKey(keyGroup, spec.ID), encodeGroup(spec)
 	if bytes.Equal(h.logs.Get(key), record) {
@@ -351,7 +347,7 @@ func (h *Host) remember(spec GroupSpec) error {
 	return nil
 }
 
-// Group is a running replica; false if this node has none of that group.
+// Group returns this node's running replica of a group, if there is one.
 func (h *Host) Group(id placement.GroupID) (*Group, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -359,7 +355,7 @@ func (h *Host) Group(id placement.GroupID) (*Group, bool) {
 	return g, ok
 }
 
-// Groups are the running replicas, in order of their IDs.
+// Groups returns the running replicas, ordered by ID.
 func (h *Host) Groups() []*Group {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -371,17 +367,17 @@ func (h *Host) Groups() []*Group {
 	return list
 }
 
-// Placement is this node's replica of the placement group; nil if it has none.
+// Placement returns this node's replica of the placement group, or nil.
 func (h *Host) Placement() *Placement {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.placement
 }
 
-// StateEngine is the node's state engine, for its metrics.
+// StateEngine returns the node's state engine, for its metrics.
 func (h *Host) StateEngine() *mvcc.Engine { return h.state }
 
-// DiskFull says that free space is below the reserve and writes are refused.
+// DiskFull reports whether free space is below the reserve, so that writes are rejected.
 func (h *Host) DiskFull() bool { return h.full.Load() }
 
 // DiskFullSince returns the timestamp at which the disk became full, or hlc.Max if it is not full.
@@ -392,7 +388,7 @@ func (h *Host) DiskFullSince() hlc.Timestamp {
 	return hlc.Timestamp(h.fullAt.Load())
 }
 
-// FullReason says why writes are refused for want of space; "" if they are not.
+// FullReason returns why writes are rejected for lack of space, or "" if they are not.
 func (h *Host) FullReason() string {
 	if why := h.fullWhy.Load(); h.full.Load() && why != nil {
 		return *why
@@ -400,7 +396,7 @@ func (h *Host) FullReason() string {
 	return ""
 }
 
-// Err is the fatal error, if there was one.
+// Err returns the fatal error, if there was one.
 func (h *Host) Err() error {
 	if p := h.fatalErr.Load(); p != nil {
 		return *p
@@ -408,7 +404,7 @@ func (h *Host) Err() error {
 	return nil
 }
 
-// replica is a group's part that other nodes may ask about.
+// replica returns the replica of a shard group or the placement group, or nil.
 func (h *Host) replica(id placement.GroupID) *replica {
 	v, ok := h.byID.Load(id)
 	if !ok {
@@ -422,14 +418,14 @@ func (h *Host) spawn(f func()) {
 	h.bg.Go(f)
 }
 
-// fatal ends the node: from here on nothing it does may be seen. The caller
-// must not go on with what failed.
+// fatal isolates the node, so that nothing it does from now on is observable, and reports err. The caller must not
+// continue the failed operation.
 func (h *Host) fatal(err error) {
 	if !h.dead.CompareAndSwap(false, true) {
 		return
 	}
 	h.fatalErr.Store(&err)
-	if h.cfg.Peers != nil { // else it is Stopped
+	if h.cfg.Peers != nil { // nil under OpenStopped
 		h.cfg.Peers.Cut()
 	}
 	h.log.Error("fatal", "error", err)
@@ -438,8 +434,8 @@ func (h *Host) fatal(err error) {
 	}
 }
 
-// HandOver gives away the leadership of every group that this node leads, for
-// a stop that clients do not notice. It does what it can until ctx ends.
+// HandOver transfers the leadership of every group that this node leads, for a graceful shutdown. It is best effort,
+// and stops when ctx ends.
 func (h *Host) HandOver(ctx context.Context) {
 	var wg sync.WaitGroup
 	hand := func(r *replica, transfer func(context.Context, placement.NodeID) error, to placement.NodeID) {
@@ -460,9 +456,8 @@ func (h *Host) HandOver(ctx context.Context) {
 	wg.Wait()
 }
 
-// Close stops every group, joins every goroutine and closes the engines. After
-// a fatal error it waits a few seconds at most: a disk that hangs keeps its
-// goroutines.
+// Close stops every group, joins every goroutine and closes the engines. After a fatal error it waits at most a few
+// seconds, because goroutines may be blocked on the disk.
 func (h *Host) Close() error {
 	h.mu.Lock()
 	if h.closed {

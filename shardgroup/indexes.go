@@ -7,16 +7,14 @@ import (
 	"github.com/impossibledb/idb/fsm"
 )
 
-// buildIdle is how often a leader looks whether there is an index to build.
+// buildIdle is how often a leader checks for an index to build.
 const buildIdle = 100 * time.Millisecond
 
-// build builds the group's indexes, one step after the other. Each step is an entry of the
-// log and says where the next one begins. So a new leader goes on, and a replica that was
-// killed too.
+// build builds the group's indexes step by step. Each step is a log entry that records where the next one starts, so
+// a build resumes after a leader change or a restart.
 //
-// The groups of a node take turns. While clients work the node rests after each step for as
-// long as the step took from its proposal until it was applied, which is longer the more
-// others write.
+// The groups of a node take turns. While clients are active, the node pauses after each step for as long as the step
+// took from proposal to apply. That time grows with the write load.
 func (k *maintenance) build(ctx context.Context) {
 	pulse := k.g.newPulse(buildIdle)
 	defer pulse.stop()
@@ -48,7 +46,8 @@ func (k *maintenance) build(ctx context.Context) {
 	}
 }
 
-// buildStep does one step, or a part of the check before the first one, when it is the group's turn.
+// buildStep waits for the group's turn and runs one step, or part of the check that precedes the first step. It
+// reports whether it succeeded.
 func (k *maintenance) buildStep(ctx context.Context, step *fsm.BuildIndex) bool {
 	h := k.g.host
 	select {

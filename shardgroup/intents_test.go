@@ -11,8 +11,7 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// elsewhere answers for a home that has committed, and resolves where the
-// group's leader is.
+// elsewhere simulates a coordinator partition that has committed, and resolves at the group's leader.
 type elsewhere struct {
 	at      txn.Answer
 	resolve func(context.Context, *fsm.Txn) error
@@ -30,8 +29,8 @@ func (e *elsewhere) Decision(context.Context, placement.PartitionID, txn.ID) (tx
 	return e.at, nil
 }
 
-// What a transaction has written into a footprint can be read when the snapshot is
-// given, whether documents or ranges were asked for, now or at a time.
+// A snapshot includes a committed transaction's writes in its footprint, for documents and for ranges, now or at a
+// timestamp.
 func TestSnapshotResolvesIntents(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)
@@ -64,8 +63,8 @@ func TestSnapshotResolvesIntents(t *testing.T) {
 	}
 }
 
-// A read may meet thousands of prepared transactions. It asks for each whether it is still there, and
-// does not list them all for that.
+// A read may meet thousands of prepared transactions. It checks whether each is still prepared without listing them
+// all.
 func TestHoldsListsNothing(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)
@@ -86,8 +85,7 @@ func TestHoldsListsNothing(t *testing.T) {
 	}
 }
 
-// What a transaction has written is among the changes up to a time, once they are
-// answered: it was committed, and not resolved yet.
+// The changes up to a timestamp include the writes of a transaction that was committed but not yet resolved.
 func TestChangesResolveIntents(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)
@@ -133,8 +131,8 @@ func TestIntentResolvedElsewhere(t *testing.T) {
 	c.isolate(l.host.cfg.NodeID, false)
 }
 
-// A replica may serve what its leader calls resolved without asking anybody, so a
-// prepared transaction is above it: it can still commit at its own timestamp.
+// A replica serves a resolved timestamp on its own. So that must be below every prepared transaction, which can still
+// commit at its prepare timestamp.
 func TestResolvedIsBelowPrepared(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)
@@ -151,8 +149,8 @@ func TestResolvedIsBelowPrepared(t *testing.T) {
 	}
 }
 
-// A replica has heard that it is whole up to a time. A partition that comes then may bring
-// a prepared transaction from before: the leader has to resolve it for a read.
+// A replica has a resolved timestamp. A partition that arrives later may bring an older prepared transaction, which
+// the leader must resolve for a read.
 func TestPartitionComesUnresolved(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)

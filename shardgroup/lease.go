@@ -11,21 +11,21 @@ import (
 )
 
 const (
-	// leaseTick is how often a leader looks at the group's history leases.
+	// leaseTick is how often a leader checks the group's history leases.
 	leaseTick = time.Second
-	// endedLease is how long one that has ended stays listed, to tell its reader why.
+	// endedLease is how long an ended lease stays listed, so that its reader can learn why it ended.
 	endedLease = 10 * time.Minute
-	// fullLease is how long a disk has to be full before history leases end. Other programs fill
-	// disks for a moment, and the next copy needs the lease to go on from the last one.
+	// fullLease is how long a disk must be full before history leases end. Other programs can fill a disk briefly,
+	// and the next backup needs its lease to continue from the previous one.
 	fullLease = 10 * time.Second
 )
 
-// leaseWatch knows since when this leader has seen no renewal of each history
-// lease: clocks do not say when one ends, elapsed time does. A new leader begins
-// anew, so a lease may last a little longer than its seconds, never shorter.
+// leaseWatch tracks how long this leader has seen no renewal of each history lease. Expiry is measured in elapsed
+// time, not by wall clocks. A new leader starts over, so a lease may last longer than its duration, but never
+// shorter.
 type leaseWatch struct {
 	next time.Time
-	full time.Time // since when the disk is full; zero: it is not
+	full time.Time // when the disk became full; zero: it is not full
 	seen map[fsm.LeaseID]seenLease
 }
 
@@ -35,8 +35,8 @@ type seenLease struct {
 	since    time.Time
 }
 
-// due lists the ends of the history leases that are not renewed, and of all when the disk
-// stays full: what they keep must go.
+// due returns the commands that end expired history leases. If the disk stays full it ends all leases, so that the
+// versions they retain can be collected.
 func (w *leaseWatch) due(leases []fsm.HeldHistory, full bool, now time.Time) (ends []fsm.EndLease) {
 	if !full {
 		w.full = time.Time{}
@@ -95,7 +95,7 @@ func (k *maintenance) endLeases(ctx context.Context, w *leaseWatch, now time.Tim
 // listedLeases is how many history leases a status lists.
 const listedLeases = 100
 
-// leases are the group's history leases for people.
+// leases returns the group's history leases for its status.
 func (g *Group) leases() (out []api.HistoryLease) {
 	for _, l := range g.machine.Leases() {
 		if len(out) == listedLeases {

@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Those who wait for a lock get it in the order of their ages, whoever came first.
+// Waiters get a lock oldest transaction first, regardless of arrival order.
 func TestLockByAge(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)

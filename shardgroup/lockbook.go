@@ -13,75 +13,91 @@ import (
 )
 
 const (
-	// maxFrontLocks bounds the locks taken up front in one group.
+	// maxPessimisticLocks bounds the pessimistic locks in one group.
 	maxFrontLocks = 100_000
-	// maxEnded is how many transactions that have let go are remembered.
+	// maxEnded is how many ended transactions the lock table tracks.
 	maxEnded = 4096
 )
 
-// docKey names a document of the group. Without partition and id it is a whole
-// collection: a lock on it keeps back what writes into it.
+// docKey identifies a document of the group. A key without partition and id identifies a whole collection; a lock on
+// it blocks writes to the collection.
 type docKey struct {
 	partition  placement.PartitionID
 	collection placement.CollectionID
 	id         string
 }
 
-// frontLock is a lock that a transaction took before its commit.
+// pessimisticLock is a lock that a transaction acquires before it commits.
 type frontLock struct {
 	id      txn.ID
 	born    hlc.Timestamp
 	expires time.Time
 }
 
-// lockBook has the locks that transactions took up front, and who waits. It is
-// in the leader's memory and lost with it: it makes conflicts rarer, and what
-// is lost with it is found by validation.
+// lockTable holds a leader's pessimistic locks and the commands that wait for locks.
+//
+// Transactions are validated at commit, so on a contended document most of them would fail and retry. A transaction
+// can avoid that by locking the document before it reads:
+//
+//  1. Group.Lock registers a request, and waits for prepared transactions and pessimistic locks on the document.
+//  2. tryAcquire grants a free lock to the oldest requester, with an expiry time.
+//  3. Other commands that need the document wait in Group.awaitLocks before they are proposed, for a limited time.
+//  4. The lock is released when the holder's Prepare, Decide or Commit has been applied, because the state machine
+//     then holds any locks that are still needed. Unlock, expiry and the loss of leadership also release it.
+//
+// Deadlocks are prevented by wait-die: a transaction waits only for younger ones, and yields to an older one
+// (YieldError). A transaction that holds no locks cannot be part of a cycle, so it may wait for any other.
+//
+// Invariants:
+//
+//   - The table is not replicated, and correctness does not depend on it. Validation at commit detects any conflict
+//     that a lost or expired lock lets through.
+//   - A key has at most one holder. held and byHolder contain the same locks.
+//   - A transaction in ended acquires no lock.
 type lockBook struct {
-	count atomic.Int64 // locks, so that most commands need no more
+	count atomic.Int64 // len(held); lets most commands skip mu
 
 	mu      sync.Mutex
 	held    map[docKey]frontLock   // guarded by mu
-	of      map[txn.ID][]docKey    // guarded by mu; the same, by holder
-	wanted  map[docKey][]frontLock // guarded by mu; who asks for a lock
-	changed chan struct{}          // guarded by mu; closed when one was let go
-	waiting map[*Waiting]struct{}  // guarded by mu; so is what a Waiting says
-	// Transactions that have let go of their locks, the last maxEnded of them. A
-	// request for a lock may be carried twice, or be slow: one that comes when
-	// all is over would hold the document for its whole lease.
+	of      map[txn.ID][]docKey    // guarded by mu; index of held
+	wanted  map[docKey][]frontLock // guarded by mu; pending lock requests
+	changed chan struct{}          // guarded by mu; closed and replaced when a lock is released
+	waiting map[*Waiting]struct{}  // guarded by mu, as are the fields of each Waiting
+	// ended holds the last maxEnded transactions that have released their locks for good. A duplicated or delayed
+	// lock request could otherwise block a document until the lock expires.
 	ended   map[txn.ID]struct{} // guarded by mu
-	order   []txn.ID            // guarded by mu; a ring of the same
-	oldest  int                 // guarded by mu; in order, when it is full
-	waited  [2]atomic.Uint64    // waits ended, and the microseconds they took
-	stepped atomic.Uint64       // commands that stepped back
-	taken   atomic.Uint64       // locks taken
+	order   []txn.ID            // guarded by mu; ring buffer of the IDs in ended
+	oldest  int                 // guarded by mu; index of the oldest ID once order is full
+	waited  [2]atomic.Uint64    // completed waits, and their total microseconds
+	stepped atomic.Uint64       // commands that yielded to an older transaction
+	taken   atomic.Uint64       // locks acquired
 }
 
-// Wait is what somebody is about to do who waits.
+// Wait is the operation that a blocked command will perform.
 type Wait uint8
 
 const (
 	WaitWrite   Wait = iota + 1 // a single write
-	WaitLock                    // a lock up front
+	WaitLock                    // the acquisition of a pessimistic lock
 	WaitPrepare                 // a participant's vote
-	WaitDecide                  // home's decision
+	WaitDecide                  // the coordinator partition's decision
 	WaitCommit                  // a commit within this group
 )
 
-// Waiting is a command that waits for locks.
+// Waiting describes a command that waits for locks.
 type Waiting struct {
 	What Wait
 	ID   txn.ID // zero: a single write
 	Born hlc.Timestamp
-	// Home is the transaction's, if HomeKnown.
+	// CoordinatorPartition is valid if CoordinatorKnown is set.
 	Home      placement.PartitionID
 	HomeKnown bool
-	// For are those who hold what it waits for, and what that is.
+	// For lists the locks that block the command.
 	For   []WaitFor
 	Since time.Time
 }
 
-// WaitFor is one reason to wait.
+// WaitFor is one lock that blocks a command.
 type WaitFor struct {
 	ID         txn.ID // the holder
 	Partition  placement.PartitionID
@@ -89,10 +105,10 @@ type WaitFor struct {
 	Document   string
 }
 
-// maxWaitFor bounds the reasons that are noted of one wait.
+// maxWaitFor bounds Waiting.For.
 const maxWaitFor = 16
 
-// FrontLock is a document that is locked up front.
+// PessimisticLock describes a pessimistic lock that is held.
 type FrontLock struct {
 	ID         txn.ID // the holder
 	Born       hlc.Timestamp
@@ -110,7 +126,7 @@ func (b *lockBook) init() {
 	b.waiting = map[*Waiting]struct{}{}
 }
 
-// clear forgets everything: another leads.
+// clear drops all locks. It is called when leadership is lost.
 func (b *lockBook) clear() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -125,8 +141,7 @@ func (b *lockBook) wakeLocked() {
 	b.changed = make(chan struct{})
 }
 
-// want and unwant bracket the asking for a lock: of those who ask, the oldest is
-// to have it.
+// addRequest registers a lock request until removeRequest, so that the oldest requester gets the lock first.
 func (b *lockBook) want(k docKey, l frontLock) {
 	b.mu.Lock()
 	b.wanted[k] = append(b.wanted[k], l)
@@ -145,9 +160,12 @@ func (b *lockBook) unwant(k docKey, id txn.ID) {
 	}
 }
 
-// take takes a lock, or says who has it. If nobody has, it says who is to have
-// it first, and when to look again. Of a transaction that has let go already it
-// says the transaction itself.
+// tryAcquire tries to acquire a lock. If it fails, holder is one of:
+//
+//   - the current holder;
+//   - an older requester, and changed is then closed when it is worth retrying;
+//   - l itself, if its transaction has already ended;
+//   - the zero value, if the table is full.
 func (b *lockBook) take(k docKey, l frontLock, now time.Time) (holder frontLock, changed <-chan struct{}, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -177,8 +195,8 @@ func (b *lockBook) take(k docKey, l frontLock, now time.Time) (holder frontLock,
 	return l, nil, true
 }
 
-// expire lets go of what clients that died have left: nobody else may ever ask
-// for those documents.
+// expire releases expired locks. Without it, the locks of a crashed client would stay until another command needs the
+// same documents.
 func (b *lockBook) expire(now time.Time) {
 	if b.count.Load() == 0 {
 		return
@@ -201,7 +219,7 @@ func (b *lockBook) expireLocked(now time.Time) {
 	}
 }
 
-// dropLocked lets one lock go.
+// dropLocked releases one lock.
 func (b *lockBook) dropLocked(id txn.ID, k docKey) {
 	delete(b.held, k)
 	keys := b.of[id]
@@ -219,8 +237,7 @@ func (b *lockBook) dropLocked(id txn.ID, k docKey) {
 	}
 }
 
-// release lets go of everything that a transaction has locked up front here. It
-// may lock again.
+// release releases all of a transaction's locks. The transaction may lock again.
 func (b *lockBook) release(id txn.ID) {
 	if b.count.Load() == 0 {
 		return
@@ -230,9 +247,9 @@ func (b *lockBook) release(id txn.ID) {
 	b.releaseLocked(id)
 }
 
-// commits is release for one whose commit has come: if it had locks here, it
-// gets none any more. One that has locked a whole collection keeps its locks until it has
-// ended: its commit may reach several partitions, one after the other.
+// releaseOnCommit releases the locks of a transaction whose commit has reached the state machine. If it held any, it
+// can acquire no more. A transaction with a collection lock keeps its locks until it ends, because its commit may
+// reach several partitions one after another.
 func (b *lockBook) commits(id txn.ID) {
 	if b.count.Load() == 0 {
 		return
@@ -247,8 +264,7 @@ func (b *lockBook) commits(id txn.ID) {
 	}
 }
 
-// end is release for one that has ended, and that may have asked for locks which
-// have not come yet.
+// end releases the locks of a transaction that has ended, and rejects its lock requests that are still in flight.
 func (b *lockBook) end(id txn.ID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -256,7 +272,7 @@ func (b *lockBook) end(id txn.ID) {
 	b.endLocked(id)
 }
 
-// pass makes one transaction's locks another's.
+// transfer moves one transaction's locks to another.
 func (b *lockBook) pass(from, to txn.ID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -300,7 +316,7 @@ func (b *lockBook) endLocked(id txn.ID) {
 	b.oldest = (b.oldest + 1) % maxEnded
 }
 
-// fronts are the locks that are held.
+// list returns the unexpired locks.
 func (b *lockBook) fronts(now time.Time) (out []FrontLock) {
 	if b.count.Load() == 0 {
 		return nil
@@ -315,14 +331,14 @@ func (b *lockBook) fronts(now time.Time) (out []FrontLock) {
 	return out
 }
 
-// blocker is a lock up front that a command needs.
+// blocker is a pessimistic lock that blocks a command.
 type blocker struct {
 	frontLock
 	docKey
 }
 
-// blockers are the holders of locks that a command needs, and a channel that is
-// closed when one was let go. Expired locks are dropped.
+// blockers returns the locks of other transactions that block a command, and a channel that is closed when any lock
+// is released. It drops the expired locks that it finds.
 func (b *lockBook) blockers(c *fsm.Command, now time.Time) ([]blocker, <-chan struct{}) {
 	if b.count.Load() == 0 {
 		return nil, nil
@@ -365,14 +381,14 @@ func (b *lockBook) blockers(c *fsm.Command, now time.Time) ([]blocker, <-chan st
 	return out, b.changed
 }
 
-// enter and leave bracket a wait, for who wants to see it.
+// addWaiter lists a wait in Group.Waits until removeWaiter.
 func (b *lockBook) enter(w *Waiting) {
 	b.mu.Lock()
 	b.waiting[w] = struct{}{}
 	b.mu.Unlock()
 }
 
-// reasons notes what a wait is for now.
+// setBlockers records the locks that currently block a waiter.
 func (b *lockBook) reasons(w *Waiting, holders []fsm.Holder, fronts []blocker) {
 	all := make([]WaitFor, 0, min(len(holders)+len(fronts), maxWaitFor))
 	for i := range holders {
@@ -386,7 +402,7 @@ func (b *lockBook) reasons(w *Waiting, holders []fsm.Holder, fronts []blocker) {
 		}
 	}
 	b.mu.Lock()
-	w.For = all // anew: who looks may hold the old one
+	w.For = all // a new slice, because a caller of Waits may hold the old one
 	b.mu.Unlock()
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// TestLocksOfTheDeadExpire: what clients that died have locked up front goes,
-// though nobody asks for those documents again, and never fills the book.
+// TestLocksOfTheDeadExpire: the pessimistic locks of crashed clients expire even if no command needs those documents,
+// and never fill the lock table.
 func TestLocksOfTheDeadExpire(t *testing.T) {
 	var b lockBook
 	b.init()
@@ -61,9 +61,8 @@ func TestLocksOfTheDeadExpire(t *testing.T) {
 	}
 }
 
-// TestLateLockIsRefused: a request for a lock that was carried twice, or was
-// slow, locks nothing for a transaction that has ended; what is remembered of
-// those has a bound.
+// TestLateLockIsRefused: a duplicated or delayed lock request locks nothing for a transaction that has ended. The set
+// of ended transactions is bounded.
 func TestLateLockIsRefused(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)
@@ -153,8 +152,8 @@ func TestLocksPassedOn(t *testing.T) {
 	}
 }
 
-// TestWholeCollectionLocked: a lock of a whole collection keeps back whatever writes into
-// it, and stays while its transaction prepares one partition after the other.
+// TestWholeCollectionLocked: a collection lock blocks all writes to it, and is held while its transaction prepares
+// one partition after another.
 func TestWholeCollectionLocked(t *testing.T) {
 	var b lockBook
 	b.init()

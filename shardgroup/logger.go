@@ -7,12 +7,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// quietEvery is how often raft may repeat one and the same complaint. About
-// peers it is information at first, and a warning once it has lasted so long.
+// quietEvery is the minimum interval between two copies of the same raft message. A message about a peer is logged as
+// info at first, and as a warning once it has recurred for this long.
 const quietEvery = 10 * time.Second
 
-// aboutPeers are raft's errors about a peer that does not do what it is asked.
-// One that starts, stops or is being given its replicas causes them too.
+// aboutPeers lists raft's errors about failed requests to a peer. They also occur while a peer starts, stops or is
+// creating its replicas.
 var aboutPeers = map[string]bool{
 	"failed to appendEntries to":                true,
 	"failed to heartbeat to":                    true,
@@ -22,10 +22,9 @@ var aboutPeers = map[string]bool{
 	"peer has newer term, stopping replication": true,
 }
 
-// raftLogger makes raft's log fit for people: what it calls info is debug
-// here, and its warnings are info, for elections and peers that do not answer
-// are its daily bread. A complaint that it would repeat for every failed dial
-// or vote is let through once in a while, with the number of those left out.
+// raftLogger adapts raft's logging for operators. It lowers info to debug and warnings to info, because elections and
+// unresponsive peers are routine. It rate-limits messages that raft repeats for every failed dial or vote, and
+// reports how many it suppressed.
 type raftLogger struct {
 	hclog.Logger
 	seen *complaints
@@ -37,9 +36,9 @@ type complaints struct {
 }
 
 type complaint struct {
-	since   time.Time // it was made again and again since then
-	last    time.Time // made
-	at      time.Time // let through
+	since   time.Time // start of the current run of repetitions
+	last    time.Time // last occurrence
+	at      time.Time // last time it was logged
 	dropped int
 }
 
@@ -47,8 +46,8 @@ func newRaftLogger(l hclog.Logger) hclog.Logger {
 	return raftLogger{Logger: l, seen: &complaints{last: make(map[string]*complaint)}}
 }
 
-// allow says whether a message may pass, how many before it did not, and
-// whether it is an old complaint that has not ended.
+// allow reports whether to log a message, how many copies were suppressed before it, and whether it has recurred for
+// at least quietEvery.
 func (c *complaints) allow(msg string) (ok bool, dropped int, lasting bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

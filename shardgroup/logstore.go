@@ -16,8 +16,7 @@ import (
 	"github.com/impossibledb/idb/shardgroup/seglog"
 )
 
-// A log entry on disk. The log's record around it has group and index, and a
-// checksum over all.
+// A log entry on disk. The enclosing seglog record has the group, the index and a checksum.
 //
 //	| version u8 = 1 | type u8 | term u64 | appended at, unix ns i64 | extensions u32 | extensions… | data… |
 const (
@@ -25,46 +24,43 @@ const (
 	entryHeader  = 1 + 1 + 8 + 8 + 4
 )
 
-// Limits of a group's entry cache: what a follower that is a little behind, or
-// the applier, would otherwise read back from the disk.
+// Limits of a group's entry cache, which saves disk reads for the applier and for slightly lagging followers.
 const (
 	logCacheEntries = 512
 	logCacheBytes   = 2 << 20
 )
 
-// logStore is one group's raft.LogStore over the node's log.
+// logStore implements one group's raft.LogStore over the node's shared log.
 //
-// Invariant: the entries are first … last without a hole; first = last = 0 is
-// empty. StoreLogs returns after the entries are synced, unless ahead says that
-// it need not: then Durable tells. After a failed write nothing is known about
-// the disk, so the node ends (fatal).
+// Invariant: the log holds the entries first … last without a gap, and first = last = 0 if it is empty. StoreLogs
+// returns after the entries are synced, unless mayWriteAsync allows otherwise; Durable then waits for the sync. A
+// failed write leaves the disk in an unknown state, so it is fatal.
 type logStore struct {
 	log   *seglog.Log
 	group placement.GroupID
 	fatal func(error)
-	stop  func() // ends raft's goroutine, which would panic on what follows
-	busy  busy   // the oldest commit that runs; the watchdog reads it
-	// ahead says whether these entries may go to the followers while they are
-	// written here; nil: never.
+	stop  func() // exits raft's goroutine, which would panic on the error
+	busy  busy   // start of the oldest write in flight, for the watchdog
+	// mayWriteAsync reports whether these entries may be replicated while they are being written. Nil means never.
 	ahead func([]*raft.Log) bool
-	// stored is told where the log ends after each append, and must not block; nil: nobody is.
+	// stored is called with the last index after each append. It must not block. May be nil.
 	stored func(last uint64)
 
-	// bytes counts what was stored since the last snapshot, for its trigger.
+	// bytes counts the bytes appended since the last snapshot, to trigger the next one.
 	bytes atomic.Int64
 
 	mu     sync.RWMutex
 	first  uint64 // guarded by mu
 	last   uint64 // guarded by mu
-	closed bool   // guarded by mu; raft leaves a goroutine behind that reads now and then
+	closed bool   // guarded by mu; raft leaks a goroutine that still reads occasionally
 
-	// writes are under way, oldest first; guarded by mu. oldest is their lowest
-	// index, to be read without mu.
+	// writes holds the writes in flight, oldest first; guarded by mu. oldest is their lowest index, and can be read
+	// without mu.
 	writes []*logWrite
 	oldest atomic.Uint64 // 0: none
-	ended  chan struct{} // guarded by mu; closed when a write ends; nil: nobody waits
-	broken error         // guarded by mu; why nothing is written any more
-	down   chan struct{} // closed with closed
+	ended  chan struct{} // guarded by mu; closed when a write ends; nil: no waiters
+	broken error         // guarded by mu; the error of a failed write
+	down   chan struct{} // closed when closed is set
 	traced tracedWrites
 
 	cache      [logCacheEntries]raft.Log // guarded by mu; ring by index
@@ -72,10 +68,10 @@ type logStore struct {
 	cacheBytes int                       // guarded by mu
 }
 
-// logWrite is entries that are being written.
+// logWrite is a write in flight.
 type logWrite struct {
 	first uint64
-	begun int64 // of busy's clock
+	begun int64 // stopwatch time
 }
 
 var (
@@ -89,14 +85,14 @@ func openLogStore(l *seglog.Log, g placement.GroupID, clock *stopwatch, fatal fu
 	return s
 }
 
-// FirstIndex is the index of the oldest entry; 0 if there is none.
+// FirstIndex returns the index of the oldest entry, or 0 if the log is empty.
 func (s *logStore) FirstIndex() (uint64, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.first, nil
 }
 
-// LastIndex is the index of the newest entry; 0 if there is none.
+// LastIndex returns the index of the newest entry, or 0 if the log is empty.
 func (s *logStore) LastIndex() (uint64, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -106,7 +102,7 @@ func (s *logStore) LastIndex() (uint64, error) {
 // GetLog reads one entry. The bytes it returns are shared and must not be changed.
 func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 	err := s.get(index, l)
-	for err == errUnwritten { // it fell out of the cache
+	for err == errUnwritten { // evicted from the cache before it reached the disk
 		if err = s.Durable(index, nil, nil); err == nil {
 			err = s.get(index, l)
 		}
@@ -148,8 +144,8 @@ func (s *logStore) get(index uint64, l *raft.Log) error {
 // StoreLog stores one entry.
 func (s *logStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs appends entries and returns when they are on disk, or, if they may
-// go ahead, when they are on their way there.
+// StoreLogs appends entries. It returns when they are durable or, if mayWriteAsync allows it, when they are queued
+// for writing.
 func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -213,7 +209,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// begin notes that entries from first on are being written.
+// begin registers a write of the entries from index first on.
 func (s *logStore) begin(first uint64) *logWrite {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -223,7 +219,8 @@ func (s *logStore) begin(first uint64) *logWrite {
 	return w
 }
 
-// end notes that a write has ended. After an error nothing is written any more.
+// end completes a write. An error is fatal, and leaves the write registered so that its entries never count as
+// durable.
 func (s *logStore) end(w *logWrite, err error) error {
 	if err != nil {
 		err = fmt.Errorf("shardgroup: write the log of %s: %w", s.group, err)
@@ -241,7 +238,7 @@ func (s *logStore) end(w *logWrite, err error) error {
 	return nil
 }
 
-// lookLocked tells what has become of the writes.
+// publishWritesLocked wakes the callers of Durable, and updates oldest and busy.
 func (s *logStore) lookLocked() {
 	s.wakeLocked()
 	if len(s.writes) == 0 {
@@ -249,7 +246,7 @@ func (s *logStore) lookLocked() {
 		s.busy.end()
 		return
 	}
-	// A suffix may have been cut while the end of its write was not noted yet.
+	// A suffix may have been truncated before its write was completed here, so writes is not sorted by index.
 	lowest := s.writes[0].first
 	for _, w := range s.writes[1:] {
 		lowest = min(lowest, w.first)
@@ -265,15 +262,15 @@ func (s *logStore) wakeLocked() {
 	}
 }
 
-// Durable returns when everything up to index is on disk. It fails when that
-// will not be, or when a channel is closed.
+// Durable waits until all entries up to index are on disk. It fails if the log fails or closes, or if cancel or stop
+// is closed.
 func (s *logStore) Durable(index uint64, cancel, stop <-chan struct{}) error {
 	for {
 		if oldest := s.oldest.Load(); oldest == 0 || index < oldest || mutant.On(mutant.DurabilityUnawaited) {
 			return nil
 		}
 		s.mu.Lock()
-		oldest, err := s.oldest.Load(), s.broken // as no write ends meanwhile
+		oldest, err := s.oldest.Load(), s.broken // under mu, so that no wakeup is missed
 		if s.ended == nil {
 			s.ended = make(chan struct{})
 		}
@@ -297,7 +294,7 @@ func (s *logStore) Durable(index uint64, cancel, stop <-chan struct{}) error {
 	}
 }
 
-// cacheLocked adds the entry that follows those in the cache.
+// cacheLocked appends an entry to the cache.
 func (s *logStore) cacheLocked(l *raft.Log) {
 	if s.cacheLow != 0 && l.Index != s.last+1 {
 		s.dropCacheLocked()
@@ -311,8 +308,7 @@ func (s *logStore) cacheLocked(l *raft.Log) {
 		*old = raft.Log{}
 		s.cacheLow++
 	}
-	// A copy: the pointer leads into raft's future, which would keep the
-	// answers of the whole batch alive.
+	// Copy the entry. l points into raft's future, which would keep the results of the whole batch alive.
 	s.cache[l.Index%logCacheEntries] = *l
 	s.cacheBytes += len(l.Data)
 }
@@ -322,11 +318,11 @@ func (s *logStore) dropCacheLocked() {
 	s.cacheLow, s.cacheBytes = 0, 0
 }
 
-// DeleteRange removes entries from the front (after a snapshot) or from the
-// back (a conflict with the leader), both ends included.
+// DeleteRange removes the entries from low to high inclusive. They are a prefix (after a snapshot) or a suffix (after
+// a conflict with the leader).
 //
-// They are out of sight before they are deleted, so that nobody looks for what
-// is going; and mu is not held while the disk works.
+// The entries are hidden before they are deleted, so that no reader requests a deleted entry. mu is not held during
+// disk I/O.
 func (s *logStore) DeleteRange(low, high uint64) error {
 	back, err := s.hide(low, high)
 	if err != nil {
@@ -336,15 +332,15 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 		return err
 	}
 	if back != 0 {
-		// A suffix is synced: what replaces it counts on it.
+		// Truncating a suffix is synced, because the entries that replace it depend on that.
 		w := s.begin(back)
 		return s.end(w, s.log.CutBack(uint32(s.group), back))
 	}
 	return nil
 }
 
-// hide takes entries out of the bounds, and deletes those of a prefix. It
-// answers where a suffix is to be cut, 0 if there is none.
+// hide removes entries from the bounds, and truncates them if they are a proper prefix. It returns the index at which
+// the caller must truncate a suffix, or 0.
 func (s *logStore) hide(low, high uint64) (back uint64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -371,8 +367,8 @@ func (s *logStore) hide(low, high uint64) (back uint64, err error) {
 	}
 }
 
-// trim removes entries up to an index from the front. The last one stays, whichever
-// that is by now: raft may cut off a conflict at the same time.
+// trim removes the entries up to an index. It always keeps the current last entry, which may have changed because
+// raft truncates conflicting suffixes concurrently.
 func (s *logStore) trim(upto uint64) {
 	var err error
 	s.mu.Lock()
@@ -385,8 +381,8 @@ func (s *logStore) trim(upto uint64) {
 	}
 }
 
-// cutFrontLocked removes entries up to an index, not all. Losing that in a crash
-// only brings back entries that a snapshot covers: it is not waited for.
+// truncateFrontLocked removes a proper prefix of the log. It does not wait for the disk: a crash can only bring back
+// entries that a snapshot covers.
 func (s *logStore) cutFrontLocked(upto uint64) error {
 	if mutant.On(mutant.LogCutTooFar) {
 		upto = min(upto+1<<10, s.last-1)
@@ -405,7 +401,7 @@ func (s *logStore) cutFrontLocked(upto uint64) error {
 	return nil
 }
 
-// termOf is the term of the entry at index; false if the log does not hold it.
+// termOf returns the term of the entry at index, or false if the log does not have it.
 func (s *logStore) termOf(index uint64) (uint64, bool) {
 	var l raft.Log
 	if s.GetLog(index, &l) != nil {
@@ -414,7 +410,7 @@ func (s *logStore) termOf(index uint64) (uint64, bool) {
 	return l.Term, true
 }
 
-// close makes later calls harmless; the log may be closed after it.
+// close makes later calls fail without touching the shared log, which may then be closed.
 func (s *logStore) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -425,7 +421,7 @@ func (s *logStore) close() {
 	s.dropCacheLocked()
 }
 
-// logEntries are entries as the log takes them.
+// logEntries implements seglog.Entries.
 type logEntries []*raft.Log
 
 func (e logEntries) Len() int                        { return len(e) }
@@ -447,7 +443,7 @@ func appendEntry(b []byte, l *raft.Log) []byte {
 	return append(b, l.Data...)
 }
 
-// decodeEntry makes an entry of v, whose bytes it keeps.
+// decodeEntry decodes v into l, which then aliases v.
 func decodeEntry(index uint64, v []byte, l *raft.Log) error {
 	if len(v) < entryHeader {
 		return fmt.Errorf("record of %d bytes is shorter than its header (damaged)", len(v))

@@ -70,7 +70,7 @@ type logModel struct {
 	gens        []uint64 // of index i at gens[i-base]
 }
 
-// clone also forgets the generations of entries that were deleted long ago.
+// clone also drops the generations of entries that were deleted long ago.
 func (m logModel) clone() logModel {
 	keep := m.gens
 	if drop := len(keep) - 500; drop > 0 && m.first > m.base+uint64(drop) {
@@ -117,10 +117,9 @@ func (m *logModel) check(g placement.GroupID, s *logStore) error {
 	return nil
 }
 
-// TestLogStoreCrash writes the logs of three groups at once and, at hundreds
-// of points inside the log's writes and syncs, looks at what a power cut
-// there would leave: everything that was acknowledged, and of what was on its
-// way either all or nothing.
+// TestLogStoreCrash writes the logs of three groups concurrently. At hundreds of points inside the log's writes and
+// syncs, it checks what a power failure would leave: everything that was acknowledged, and all or nothing of what was
+// in flight.
 func TestLogStoreCrash(t *testing.T) {
 	points := 500
 	if testing.Short() {
@@ -130,7 +129,7 @@ func TestLogStoreCrash(t *testing.T) {
 	const groups = 3
 	mem := vfs.NewCrashableMem()
 
-	type pair struct{ now, next logModel } // acknowledged, and with what is on its way
+	type pair struct{ now, next logModel } // acknowledged, and including what is in flight
 	var mu sync.Mutex
 	var models [groups + 1]pair
 	var crashes atomic.Int64
@@ -144,7 +143,7 @@ func TestLogStoreCrash(t *testing.T) {
 		}
 		crashes.Add(1)
 		percent := []int{0, 0, 50, 100}[rng.IntN(4)]
-		// An operation that ends between these lines was on its way before.
+		// An operation that ends between these lines was in flight before.
 		var want [groups + 1]pair
 		copy(want[:], models[:])
 		clone := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})
@@ -231,7 +230,7 @@ func TestLogStoreCrash(t *testing.T) {
 	}
 }
 
-// Raft cuts off a conflict after the trimmer has looked where the log ends.
+// Raft truncates a conflict after the trimmer has read the last index.
 func TestTrimKeepsLastEntry(t *testing.T) {
 	e := openTestLog(t, vfs.NewMem(), seglog.Options{})
 	defer e.Close()
@@ -290,7 +289,7 @@ func TestLogStoreRefusesHoles(t *testing.T) {
 	}
 }
 
-// The cache must answer as the disk does, whatever was truncated.
+// The cache must agree with the disk after any truncation.
 func TestLogStoreCache(t *testing.T) {
 	e := openTestLog(t, vfs.NewMem(), seglog.Options{})
 	defer e.Close()
@@ -353,7 +352,7 @@ func TestLogStoreCache(t *testing.T) {
 	}
 }
 
-// What must not be opened is refused with a line that says why.
+// A store that must not be opened is rejected with a one-line reason.
 func TestLogRefused(t *testing.T) {
 	for _, tc := range []struct {
 		name string

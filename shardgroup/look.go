@@ -6,16 +6,17 @@ import (
 	"github.com/impossibledb/idb/fsm"
 )
 
-// Glance is the first look of a read in two looks: it reads what this replica has applied,
-// whoever leads, and waits for nobody. What it finds counts if BeginUnchanged says so at the
-// leader of every group that was read.
+// OptimisticRead reads what this replica has applied, without waiting and without regard to leadership. The result is
+// valid only if BeginReadSetValidation succeeds at the leader of every group that was read.
 func (g *Group) Glance(f fsm.Footprint) *fsm.Glance { return g.machine.Glance(f) }
 
-// BeginUnchanged is the second look: it says whether what a first look has seen in this group is
-// still so. It is begun after the first looks of all groups have ended, because it joins a
-// leadership confirmation; what it answers waits for that, once. True: nothing of it had changed
-// at any moment from the end of the first looks until this call. False: something has, or it is
-// not known. The caller sends the batch before it waits; nil sends the confirmation at once.
+// BeginReadSetValidation starts validating the read set of an optimistic read in this group. It joins a leadership
+// confirmation, so it must be called after the reads in all groups have ended. The returned function waits for the
+// confirmation, and may be called once.
+//
+// That function returns true if nothing in the read set changed between the end of the reads and this call. It
+// returns false if something changed or may have changed. The caller must send the batch before it waits. With a nil
+// batch the confirmation is sent at once.
 func (g *Group) BeginUnchanged(s *fsm.Seen, batch *ConfirmationBatch) func(context.Context) (bool, error) {
 	validate := g.beginValidation(batch)
 	return func(ctx context.Context) (bool, error) { return validate(ctx, s) }
@@ -24,9 +25,9 @@ func (g *Group) BeginUnchanged(s *fsm.Seen, batch *ConfirmationBatch) func(conte
 // Validation reports whether the rows of an optimistic read are unchanged.
 type Validation func(context.Context, *fsm.Seen) (bool, error)
 
-// BeginValidation is BeginUnchanged for a query that reads this replica and no other. It is called before the query
-// reads, so the leadership is confirmed meanwhile. Rows that are unchanged then belong to one prefix of the log,
-// which has every write that was acknowledged before the call.
+// BeginValidation is BeginReadSetValidation for a query that reads only this replica. It is called before the query
+// reads, so leadership is confirmed concurrently. If the rows are unchanged, they belong to one prefix of the log,
+// which includes every write that was acknowledged before the call.
 func (g *Group) BeginValidation() Validation { return g.beginValidation(nil) }
 
 func (g *Group) beginValidation(batch *ConfirmationBatch) Validation {
@@ -41,8 +42,8 @@ func (g *Group) beginValidation(batch *ConfirmationBatch) Validation {
 		}
 		holders, err := g.machine.Touching(s)
 		if err == nil && len(holders) > 0 {
-			// What is committed is written here then, and listed. What is undecided had not
-			// happened when the first looks ended.
+			// Resolving writes the committed transactions here, so the check below sees them. An undecided
+			// transaction had not committed when the reads ended.
 			err = g.settleHolders(ctx, holders, 0)
 		}
 		if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// TestTwoLooks reads at a follower, and asks the leader whether that has changed: by a transaction,
-// which is committed and not resolved yet.
+// TestTwoLooks reads optimistically at a follower, and validates at the leader against a transaction that is
+// committed but not yet resolved.
 func TestTwoLooks(t *testing.T) {
 	c := seeded(t, 3, 1, nil)
 	c.must(1, write(api.OpPut, "a", raw(t, map[string]any{"n": 1})))

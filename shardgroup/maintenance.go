@@ -16,44 +16,43 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// maintenance is the leader's maintenance loop. It has the replicas compare digests,
-// raises the horizons, collects garbage, recovers transactions, gives up proposals
-// that take too long, and hands leadership to the preferred member.
+// maintenance runs the leader's background loops. They propose digest comparisons, raise the horizons, collect
+// garbage, build indexes, recover transactions, expire slow proposals and transfer leadership to the preferred
+// member.
 type maintenance struct {
 	g *Group
 
 	mu     sync.Mutex
-	cancel context.CancelFunc // guarded by mu; of the term that is kept now
+	cancel context.CancelFunc // guarded by mu; stops the loops of the current term
 	bg     sync.WaitGroup
 
 	compared atomic.Uint64 // digests proposed
-	late     chan struct{} // somebody waits for one of them
-	hurry    atomic.Bool   // do not wait before leadership is moved; for tests
+	late     chan struct{} // wakes recoverTxns: a command waits for an overdue transaction
+	hurry    atomic.Bool   // transfer leadership without delay; for tests
 
-	// run's own.
+	// Owned by run.
 	digestAt   uint64    // applied index of the last digest
-	digestTime time.Time // and when
-	sweep      fsm.Sweep // where the walk for garbage stands
+	digestTime time.Time // time of the last digest
+	sweep      fsm.Sweep // position of the garbage scan
 	entries    fsm.EntrySweep
 	entriesAt  uint64        // applied index before the last whole sweep of entries
-	sweepTime  time.Time     // when it stood at its beginning
-	history    hlc.Timestamp // clock when nothing was left to raise
+	sweepTime  time.Time     // when the last garbage collection began
+	history    hlc.Timestamp // group clock when no history horizon was left to raise
 	trimmed    uint64        // the last audit record whose removal was proposed
 
-	moveAfter time.Time // no attempt to move leadership before; watch's own
+	moveAfter time.Time // earliest next leadership transfer; owned by watch
 }
 
 const (
 	maintenanceTick = 100 * time.Millisecond
-	// digestIdle is how long a group that is written seldom goes without a
-	// comparison.
+	// digestIdle is the interval of digest comparisons in a group with few writes.
 	digestIdle = 15 * time.Second
-	// preferAfter is how long a leader that is not the preferred one stays, so
-	// that leadership does not go to a node that has only just come back.
+	// preferAfter is how long a new leader waits before it transfers leadership to the preferred member, which may
+	// have only just restarted.
 	preferAfter = 5 * time.Second
 	moveRetry   = 20 * time.Second
-	// nearEnough is how many entries behind a follower may be to be given
-	// leadership: writes stop until it has caught up.
+	// maxFollowerLag is by how many entries the target of a leadership transfer may lag. Writes stop until it has
+	// caught up.
 	nearEnough = 256
 )
 
@@ -68,7 +67,7 @@ func (k *maintenance) begin(term uint64) {
 	}
 }
 
-// end stops the work of the term and waits for it.
+// end stops the loops of the current term and waits for them.
 func (k *maintenance) end() {
 	k.mu.Lock()
 	if k.cancel != nil {
@@ -79,7 +78,7 @@ func (k *maintenance) end() {
 	k.bg.Wait()
 }
 
-// watch does what must not wait for a proposal of the group's own.
+// watch runs the periodic work that must not block on an internal proposal.
 func (k *maintenance) watch(ctx context.Context) {
 	k.moveAfter = time.Now().Add(preferAfter)
 	defer k.g.short.Store(nil)
@@ -102,10 +101,9 @@ func (k *maintenance) watch(ctx context.Context) {
 	}
 }
 
-// measureMembers finds out whether the members with disk space are a majority:
-// entries that no majority takes would end as unknown. A member tells with its
-// answers, also to heartbeats, and what it told last counts: one that is gone
-// is no help either.
+// checkMemberDisks checks whether the members with free disk space form a quorum. If they do not, proposals could
+// only end with an unknown outcome. Members report a full disk in their responses to appends and heartbeats. The last
+// report stays valid, because an unreachable member cannot help to form a quorum either.
 func (g *Group) measureMembers() {
 	var full []placement.NodeID
 	voters := g.voters()
@@ -122,7 +120,7 @@ func (g *Group) measureMembers() {
 	g.short.Store(&DiskFullError{Group: g.id, Nodes: full})
 }
 
-// run proposes what the group needs for itself.
+// run proposes the group's internal commands.
 func (k *maintenance) run(ctx context.Context) {
 	now := time.Now()
 	k.digestAt, k.digestTime = k.g.applied.load(), now
@@ -147,7 +145,7 @@ func (k *maintenance) run(ctx context.Context) {
 	}
 }
 
-// own proposes a command of the group's own; what fails comes again.
+// propose proposes an internal command and reports whether it succeeded. The loops retry failures in a later round.
 func (k *maintenance) own(ctx context.Context, c fsm.Command) bool {
 	ctx, cancel := context.WithTimeout(ctx, k.g.host.cfg.ProposalTimeout)
 	defer cancel()
@@ -155,7 +153,7 @@ func (k *maintenance) own(ctx context.Context, c fsm.Command) bool {
 	return err == nil
 }
 
-// compare has the replicas compare digests.
+// compareDigests proposes a digest comparison if one is due.
 func (k *maintenance) compare(ctx context.Context, now time.Time) {
 	applied := k.g.applied.load()
 	since := applied - k.digestAt
@@ -168,8 +166,7 @@ func (k *maintenance) compare(ctx context.Context, now time.Time) {
 	}
 }
 
-// move hands leadership over if this node's disk is full, or if another one is
-// preferred.
+// transferIfNeeded transfers leadership if this node's disk is full or another member is preferred.
 func (k *maintenance) move(ctx context.Context, now time.Time) {
 	full := k.g.host.full.Load()
 	if now.Before(k.moveAfter) && !full && !k.hurry.Load() {
@@ -191,12 +188,11 @@ func (k *maintenance) move(ctx context.Context, now time.Time) {
 	}
 }
 
-// sweepRest is the pause between the steps of a walk over a long history, with room for
-// others.
+// sweepPause is the pause between the steps of a long garbage scan, which leaves time for other work.
 const sweepRest = 20 * time.Millisecond
 
-// forget raises the horizons and collects what lies below; it says whether it came to the
-// end.
+// collectGarbage raises the horizons and collects the versions below them, once per SweepInterval. It reports whether
+// it completed a scan.
 func (k *maintenance) forget(ctx context.Context, now time.Time) bool {
 	cfg := &k.g.host.cfg
 	if now.Sub(k.sweepTime) < cfg.SweepInterval {
@@ -215,7 +211,8 @@ func (k *maintenance) forget(ctx context.Context, now time.Time) bool {
 	return k.collect(ctx, func() (fsm.Garbage, error) { return k.g.machine.FindGarbage(&k.sweep, fsm.SweepLimits{}, keep) })
 }
 
-// collectEntries collects the garbage of indexes. Only a log entry can make more of it.
+// collectEntries collects the garbage of indexes. It does nothing if no log entry was applied since the last full
+// scan.
 func (k *maintenance) collectEntries(ctx context.Context) {
 	applied := k.g.applied.load()
 	if applied == k.entriesAt {
@@ -229,7 +226,7 @@ func (k *maintenance) collectEntries(ctx context.Context) {
 	}
 }
 
-// collect has garbage removed as it is found; it says whether it came to the end.
+// collect proposes the removal of garbage as find returns it. It reports whether the scan completed.
 func (k *maintenance) collect(ctx context.Context, find func() (fsm.Garbage, error)) bool {
 	for ctx.Err() == nil {
 		garbage, err := find()
@@ -253,14 +250,14 @@ func (k *maintenance) collect(ctx context.Context, find func() (fsm.Garbage, err
 	return false
 }
 
-// raiseHorizons moves the horizons up to what the settings allow, if anything
-// lies below them: an idle group writes nothing. What is old enough is told by
-// the group's moments, not by timestamps: wall clocks may have jumped.
+// raiseHorizons raises the horizons as far as the settings allow. It proposes nothing if there is nothing to expire,
+// so an idle group writes no entries. Age is measured by the group's moments and not by timestamps, because wall
+// clocks may jump.
 func (k *maintenance) raiseHorizons(ctx context.Context) {
 	cfg := &k.g.host.cfg
 	m := k.g.machine
 	if m.Level() < placement.Level2 {
-		return // moments come with it, some seconds after every node has this build
+		return // moments need this level, which is set seconds after every node has been upgraded
 	}
 	moments := m.Moments()
 	clock, present := m.Clock(), m.Reached()
@@ -276,7 +273,7 @@ func (k *maintenance) raiseHorizons(ctx context.Context) {
 		}
 		return leader.Past(moments, present.Elapsed, age)
 	}
-	var shortest time.Duration // that something waits to be forgotten; 0: nothing does
+	var shortest time.Duration // the shortest retention of anything that has yet to expire; 0: none
 	waits := func(age time.Duration) {
 		if age > 0 && (shortest == 0 || age < shortest) {
 			shortest = age
@@ -295,14 +292,14 @@ func (k *maintenance) raiseHorizons(ctx context.Context) {
 	if cfg.Retention != nil && clock > k.history {
 		all := true
 		byCollection := func(x fsm.HistoryHorizon, c placement.CollectionID) int { return cmp.Compare(x.Collection, c) }
-		for _, c := range m.WithHistory() { // the history of the others costs nothing
+		for _, c := range m.WithHistory() { // the other collections have no superseded versions
 			have := hlc.Timestamp(0)
 			if i, ok := slices.BinarySearchFunc(history, c, byCollection); ok {
 				have = history[i].At
 			}
 			r, known := cfg.Retention(c)
 			if !known || r.Forever {
-				all = false // it may become known, or be shortened
+				all = false // the retention may become known, or be shortened
 				continue
 			}
 			if have >= clock {
@@ -320,7 +317,7 @@ func (k *maintenance) raiseHorizons(ctx context.Context) {
 	}
 	if kept, head, _ := m.AuditBounds(); kept != head && cfg.AuditLimits != nil {
 		_, age := cfg.AuditLimits()
-		waits(age) // longer than this process may live
+		waits(age) // this process may exit before the records expire
 	}
 	if h.RequestIDs != 0 || len(h.History) > 0 {
 		k.own(ctx, fsm.Command{Horizon: &h})
@@ -340,9 +337,9 @@ func (g *Group) ClockAgo(age time.Duration) hlc.Timestamp {
 	return past.Clock
 }
 
-// running is how long a group has run: what the last moment says, and
-// this process's own time since the replica has it. So nothing counts that this
-// process cannot have measured, and the sum can only be too small.
+// uptime measures how long a group has run. It is the elapsed time of the last moment, plus this process's monotonic
+// time since the replica applied or loaded that moment. Only measured time counts, so the sum can be too small but
+// never too large.
 type running struct {
 	at atomic.Pointer[ranSince]
 }
@@ -352,7 +349,7 @@ type ranSince struct {
 	since   time.Time
 }
 
-// learn takes the last moment from the machine. One goroutine at a time calls it.
+// update reads the last moment from the state machine. Calls must not be concurrent.
 func (r *running) learn(m *fsm.Machine) {
 	var last time.Duration
 	if moments := m.Moments(); len(moments) > 0 {

@@ -14,33 +14,33 @@ import (
 	"github.com/impossibledb/idb/shardgroup/transport"
 )
 
-// This file changes the members of a running group. What to change is decided by
-// placement.NextChange; here are the conditions under which raft may do it.
+// This file changes the membership of a running group. placement.NextChange decides what to change. The code here
+// checks the preconditions and calls raft.
 
-// configured is a configuration of a group, and the index of its log entry. Raft
-// tells the latest configuration, committed or not, and never its index.
+// appliedConfig is a group's configuration with the index of its log entry. Raft exposes only the latest
+// configuration, which may be uncommitted, and not its index.
 type configured struct {
 	index uint64
 	conf  raft.Configuration
 }
 
-// configure notes an applied configuration; raft's FSM goroutine calls it. Older ones
-// come again after a start.
+// configure records an applied configuration. It is called on raft's FSM goroutine. It ignores the older
+// configurations that are replayed after a restart.
 func (r *replica) configure(index uint64, c raft.Configuration) {
 	if index > r.members.Load().index {
 		r.members.Store(&configured{index, c})
 	}
 }
 
-// Configuration is the members of a group, as its leader has them.
+// Configuration is the membership of a group according to its leader.
 type Configuration struct {
 	Index   uint64 // of the log entry
 	Commit  uint64 // the group's commit index
 	Servers []placement.Server
 }
 
-// Configuration is the group's present one. It fails on a replica that does not
-// lead, and while a change of members is not committed.
+// Configuration returns the current configuration. It fails if this replica is not the leader, or while a membership
+// change is uncommitted.
 func (r *replica) Configuration(ctx context.Context) (Configuration, error) {
 	if err := r.ReadIndex(ctx); err != nil {
 		return Configuration{}, err
@@ -52,7 +52,7 @@ func (r *replica) Configuration(ctx context.Context) (Configuration, error) {
 	return Configuration{Index: m.index, Commit: r.raft.CommitIndex(), Servers: membersOf(m.conf)}, nil
 }
 
-// membersOf names the members of raft's configuration as the placement group does.
+// membersOf converts raft's configuration to the placement group's representation.
 func membersOf(c raft.Configuration) (all []placement.Server) {
 	for _, s := range c.Servers {
 		n, incarnation := transport.SplitServerID(s.ID)
@@ -61,16 +61,16 @@ func membersOf(c raft.Configuration) (all []placement.Server) {
 	return all
 }
 
-// ChangeMembers carries out one step of a change that was decided on the
-// configuration at the index; another one since makes it fail. After an error the
-// step may still happen: the caller looks again.
+// ChangeMembers executes one step of a membership change that was planned against the configuration at index at. It
+// fails if the configuration has changed since. After an error the step may still take effect, so the caller must
+// read the configuration again.
 func (r *replica) ChangeMembers(ctx context.Context, c placement.Change, at uint64) error {
 	if !r.IsLeader() {
 		return r.notLeader()
 	}
 	id := transport.ServerID(c.Server.Node, c.Server.Incarnation)
 	if mutant.On(mutant.MembersMistaken) {
-		at = 0 // raft: whatever the configuration is
+		at = 0 // disables raft's check of the previous configuration
 	}
 	if c.Act == placement.Remove && !mutant.On(mutant.MajorityLeft) {
 		if err := r.mayLose(id); err != nil {
@@ -78,7 +78,7 @@ func (r *replica) ChangeMembers(ctx context.Context, c placement.Change, at uint
 		}
 	}
 	done := make(chan error, 1)
-	r.host.spawn(func() { // raft takes a change when the last one is committed
+	r.host.spawn(func() { // raft blocks until the previous change is committed
 		var f raft.IndexFuture
 		switch c.Act {
 		case placement.Remove:
@@ -109,14 +109,14 @@ func (r *replica) ChangeMembers(ctx context.Context, c placement.Change, at uint
 	}
 }
 
-// enqueueLimit is how long raft may take to begin with a change.
+// enqueueLimit is how long raft may take to accept a membership change.
 const enqueueLimit = time.Second
 
-// errStranded says that a removal would take the group's majority away.
+// errNoQuorumLeft reports that a removal would leave the group without a quorum.
 var errStranded = errors.New("too few of the other members answer and are close behind")
 
-// mayLose refuses to remove a voter if those that are left are no majority now:
-// the group would stand still, and with it the removal.
+// checkRemoval rejects the removal of a voter unless a quorum of the remaining voters is caught up. Otherwise the
+// group could commit nothing, not even the removal.
 func (r *replica) mayLose(id raft.ServerID) error {
 	voters, alive := 0, 0
 	for _, s := range r.voters() {
@@ -134,25 +134,23 @@ func (r *replica) mayLose(id raft.ServerID) error {
 	return nil
 }
 
-// follows says whether a member is up, close behind, and has disk space.
+// isCaughtUp reports whether a member is responsive and lags by at most maxFollowerLag entries.
 func (r *replica) follows(id raft.ServerID) bool {
 	p := r.trans.Progress(id)
 	return r.answers(&p) && p.LastIndex+nearEnough >= r.raft.LastIndex()
 }
 
-// answers says whether a member is up and has disk space, as far as its answers to
-// entries and heartbeats tell.
+// isResponsive reports whether a member has recently accepted an append or heartbeat, and has free disk space.
 func (r *replica) answers(p *transport.Progress) bool {
 	return p.Success && !p.Full && time.Since(p.At) < 2*r.host.cfg.Timing.Heartbeat+time.Second
 }
 
-// Generation is which of the node's replicas of this group this is.
+// Generation returns the replica's generation (GroupSpec.Generation).
 func (g *Group) Generation() uint64 { return g.spec.Generation }
 
-// Building says how far a replica of this node is. Its leader asks, and index is
-// the leader's commit index. A replica that has applied that much has everything
-// its predecessor can have acknowledged; it remembers so, and gives votes from
-// then on. It waits a little for what is on its way.
+// Building reports the progress of a new replica on this node to its leader, whose commit index is index. It waits
+// for that index until ctx ends. A replica that has applied it has every entry that the node's previous replica may
+// have acknowledged. The replica persists that fact, and grants votes from then on.
 func (h *Host) Building(ctx context.Context, id placement.GroupID, generation, index uint64) (placement.Building, error) {
 	if id == 0 {
 		p := h.Placement()
@@ -174,7 +172,8 @@ func (h *Host) Building(ctx context.Context, id placement.GroupID, generation, i
 	return placement.Complete, g.complete()
 }
 
-// reaches waits until the machine has applied an index.
+// awaitApplied waits until the state machine has applied an index. It returns false if ctx ends or the replica stops
+// first.
 func (r *replica) reaches(ctx context.Context, index uint64) bool {
 	reached := make(chan bool, 1)
 	r.applied.when(index, func(ok bool) { reached <- ok })
@@ -186,7 +185,7 @@ func (r *replica) reaches(ctx context.Context, index uint64) bool {
 	}
 }
 
-// complete remembers that this replica lacks nothing of its predecessor.
+// complete persists that this replica has every entry that its predecessor may have acknowledged.
 func (g *Group) complete() error {
 	g.record <- struct{}{}
 	defer func() { <-g.record }()

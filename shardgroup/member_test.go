@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/shardgroup/transport"
 )
 
-// change has whoever leads a group take one step.
+// change executes one step at the group's current leader.
 func (c *cluster) change(id placement.GroupID, act placement.Act, n placement.NodeID) {
 	c.t.Helper()
 	var last error
@@ -204,10 +204,10 @@ func TestGrowAndShrink(t *testing.T) {
 	c.must(1, write(api.OpPut, "c", raw(t, map[string]any{"v": 1})))
 }
 
-// n2 is up and takes no entries. The removal of n3 would need it. While one is under way, nobody
-// may take n3 for removed: it would throw away what n1 and n3 alone have.
+// n2 is up but rejects entries, and the removal of n3 needs it. While the removal is uncommitted, n3 must not be
+// reported as removed: it would delete entries that only n1 and n3 have.
 func TestRemovalUnderWay(t *testing.T) {
-	// A look at the disk's free space would let entries in again.
+	// A check of the free space would admit entries again.
 	c := newCluster(t, 3, 1, func(id placement.NodeID, cfg *Config) {
 		steady(id, cfg)
 		cfg.SpaceInterval = time.Hour

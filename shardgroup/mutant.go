@@ -6,9 +6,8 @@ import (
 	"github.com/impossibledb/idb/shardgroup/leader"
 )
 
-// ackEarly is the mistake of mutant.AckBeforeCommit, and is called nowhere
-// else: callers are told what would become of their writes if the entry were
-// applied to the state as this node has it now.
+// ackEarly implements the injected bug mutant.AckBeforeCommit, and has no other use. It acknowledges writes with the
+// results that they would have against this node's current state.
 func (w *writer) ackEarly(e *leader.Entry) {
 	results := make([]fsm.Result, len(e.Proposals))
 	for i, p := range e.Proposals {

@@ -12,25 +12,24 @@ import (
 	"github.com/impossibledb/idb/shardgroup/seglog"
 )
 
-// Kinds of records that the node's log has under keys, one per group each.
+// Kinds of keyed records in the node's log. A group has at most one record of each kind.
 const (
-	keyGroup   = 2 // who is in the group
-	keyMarker  = 3 // its last snapshot
+	keyGroup   = 2 // the group record (GroupSpec)
+	keyMarker  = 3 // the marker of the last snapshot
 	keyPending = 4 // a snapshot that is being installed
-	keyStamp   = 5 // of the log itself, under group 0; see parts.go
-	keyPlaced  = 6 // under group 0: the placement group was begun here
+	keyStamp   = 5 // under group 0: the stamp of the log itself; see stores.go
+	keyPlaced  = 6 // under group 0: this node's role in the placement group
 
-	keyTakeOver = 7 // the replica is to be its group's only member (takeover.go)
-	keyRecovery = 8 // under group 0: why; the placement group is told
+	keyTakeOver = 7 // the replica must become its group's only member (takeover.go)
+	keyRecovery = 8 // under group 0: the recovery to report to the placement group
 )
 
 func groupKey(kind byte, g placement.GroupID) seglog.Key {
 	return seglog.Key{Kind: kind, Group: uint32(g)}
 }
 
-// openNodeLog opens the log that all groups of the node share. A file beside
-// its directory remembers that it was begun: without it, a directory that was
-// emptied would be taken for that of a new node.
+// openNodeLog opens the log that all groups of the node share. A marker file beside the directory records that the
+// log was created. Without it, an emptied directory would be mistaken for that of a new node.
 func openNodeLog(fs vfs.FS, dir string, o seglog.Options, log hclog.Logger, fatal func(error)) (*seglog.Log, error) {
 	made := dir + madeSuffix
 	known, err := files.Exists(fs, made)
@@ -58,10 +57,9 @@ func openNodeLog(fs vfs.FS, dir string, o seglog.Options, log hclog.Logger, fata
 
 const madeSuffix = ".made"
 
-// openOnce opens an engine's directory, and cleans up after a power cut in the
-// middle of its very first opening, which leaves what no engine can open. That
-// the first opening came to its end is remembered in a file beside it; without
-// that file nothing was ever stored in the directory, unless begun says so.
+// openOnce opens an engine's directory. A power failure during the very first open can leave files that the engine
+// cannot read, so a marker file beside the directory records that the first open completed. If the marker is missing
+// and begun is false, the directory never held data, and openOnce re-creates it after a failure.
 func openOnce(fs vfs.FS, dir string, begun bool, open func() error) error {
 	made := dir + madeSuffix
 	known, err := files.Exists(fs, made)

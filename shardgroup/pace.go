@@ -6,18 +6,18 @@ import (
 	"time"
 )
 
-// pace spreads work over time: so many bytes a second, whoever does it.
+// rateLimiter limits the combined throughput of its callers.
 type pace struct {
-	rate int64 // bytes a second
+	rate int64 // bytes per second
 
 	mu   sync.Mutex
-	free time.Time // guarded by mu; when the work so far is paid for
+	free time.Time // guarded by mu; when the rate will have covered all bytes so far
 }
 
-// paceBurst is how much of a second may be used at once.
+// rateBurst is how far callers may run ahead of the rate.
 const paceBurst = 50 * time.Millisecond
 
-// pay waits until n more bytes fit. It gives up when stop is closed.
+// wait blocks until the rate allows n more bytes, or until stop is closed.
 func (p *pace) pay(n int, stop <-chan struct{}) {
 	p.mu.Lock()
 	now := time.Now()
@@ -38,7 +38,7 @@ func (p *pace) pay(n int, stop <-chan struct{}) {
 	}
 }
 
-// pacedWriter writes at a pace.
+// rateLimitedWriter throttles writes with a rateLimiter.
 type pacedWriter struct {
 	w    io.Writer
 	p    *pace

@@ -18,39 +18,36 @@ import (
 	"github.com/impossibledb/idb/shardgroup/seglog"
 )
 
-// A node's promises rest on several stores: log, state, votes, and those of the
-// placement group. One that is gone, or was put there from another node or from
-// an older copy, would have the node vote twice or forget what it acknowledged.
-// So each store has a stamp: the node's incarnation, and from which of the
-// node's starts it is (Config.Life). Every start raises the number in all
-// stores, and then in the node's identity, before the node speaks to anybody.
-// After a crash in between, stores with the next number are right too.
+// Raft's safety depends on several stores of a node: the log, the state, the votes and the placement group's store.
+// If one is lost, or replaced by another node's or by an older copy, the node could vote twice or lose acknowledged
+// entries.
+//
+// So each store has a stamp: the node's incarnation and its start count (Config.StartCount). Every start raises the
+// count in all stores and then in the node's identity file, before the node sends any message. A crash in between
+// leaves stores that are one start ahead of the identity, which is also valid.
 
-// ErrPart: a store of the node is missing, damaged, or not its own. The node
-// must not start.
+// ErrBadStore: one of the node's stores is missing, corrupt or not its own. The node must not start.
 var ErrPart = errors.New("shardgroup: the data directory is not whole")
 
-// AdvicePart is what can be done about a part of a data directory that is
-// missing, damaged, or not the node's.
+// AdviceBadStore tells the operator how to recover from ErrBadStore.
 const AdvicePart = "put back the very one that was here: a copy from another node or of another day will not do. If it is lost, start the node with an empty data directory and --join, and run idb cluster replace: it is rebuilt from the others"
 
 func partError(path, what string) error {
 	return fmt.Errorf("%w: %s %s (%s)", ErrPart, path, what, AdvicePart)
 }
 
-// stampKey is where a store of votes has its stamp.
+// stampKey is the key of the stamp in a vote store.
 var stampKey = []byte("stamp")
 
-// A stamp:
+// stamp encodes the stamp of this start:
 //
-//	| version u8 | life u64 | incarnation str8 |
+//	| version u8 | start count u64 | incarnation str8 |
 func (h *Host) stamp() []byte {
 	b := binary.BigEndian.AppendUint64([]byte{recordVersion}, h.cfg.Life)
 	return appendStr8(b, h.cfg.Incarnation)
 }
 
-// checkStamp says whether a store with this stamp belongs to the node as its
-// identity is; nil is no stamp.
+// checkStamp checks that a store's stamp matches the node's identity. b is nil if the store has no stamp.
 func (h *Host) checkStamp(path string, b []byte) error {
 	if mutant.On(mutant.PartUnchecked) {
 		return nil
@@ -78,7 +75,7 @@ func (h *Host) checkStamp(path string, b []byte) error {
 	return nil
 }
 
-// owner marks the segments of the node's log.
+// owner returns the value that identifies this node in the headers of log segments.
 func (h *Host) owner() uint32 {
 	if h.cfg.Life == 0 {
 		return 0
@@ -86,12 +83,12 @@ func (h *Host) owner() uint32 {
 	return max(crc32.ChecksumIEEE([]byte(h.cfg.Incarnation)), 1)
 }
 
-// Begun says that this node has replicas, or had.
+// Begun reports whether this node has a record of a shard group or of the placement group.
 func (h *Host) Begun() bool {
 	return h.logs.Get(groupKey(keyPlaced, 0)) != nil || len(h.logs.Groups(keyGroup)) > 0
 }
 
-// checkStamps refuses stores that do not belong together.
+// checkStamps checks the stamps of the log and the state.
 func (h *Host) checkStamps() error {
 	if h.cfg.Life == 0 {
 		return nil
@@ -109,12 +106,12 @@ func (h *Host) checkStamps() error {
 	return h.checkStamp(h.cfg.path("state"), b)
 }
 
-// stateStamp is a file beside the state engine's own, which ignores it.
+// stateStamp returns the path of the state's stamp. The file is in the engine's directory, and the engine ignores it.
 func (h *Host) stateStamp() string { return h.cfg.path("state", stampFile) }
 
 const stampFile = "STAMP"
 
-// checkVotes refuses a store of votes that is not the node's.
+// checkVotes checks the stamp of a vote store.
 func (h *Host) checkVotes(path string, s raft.StableStore) error {
 	if h.cfg.Life == 0 {
 		return nil
@@ -126,7 +123,7 @@ func (h *Host) checkVotes(path string, s raft.StableStore) error {
 	return h.checkStamp(path, b)
 }
 
-// writeStamps raises the number in all stores.
+// writeStamps writes the current start count to all stores.
 func (h *Host) writeStamps() error {
 	if h.cfg.Life == 0 {
 		return nil
@@ -157,8 +154,7 @@ func (h *Host) stampVotes(s raft.StableStore) error {
 	return nil
 }
 
-// present refuses a file that must have content and has none: what opens it
-// would make it anew.
+// requireFile fails if a file is missing or empty. Opening it as a store would silently re-create it.
 func (h *Host) present(path string) error {
 	info, err := h.cfg.FS.Stat(path)
 	switch ok, e := files.Exists(h.cfg.FS, path); {
@@ -172,8 +168,7 @@ func (h *Host) present(path string) error {
 	return nil
 }
 
-// StampedFor is the incarnation that the state in a data directory belongs to;
-// false if that is not known.
+// StampedFor returns the incarnation that owns the state in a data directory, or false if that is not known.
 func StampedFor(fs files.FS, dir string) (incarnation string, ok bool) {
 	b, err := files.ReadFile(fs, fs.PathJoin(dir, "state", stampFile), 1<<10)
 	if err != nil {
@@ -186,8 +181,8 @@ func StampedFor(fs files.FS, dir string) (incarnation string, ok bool) {
 	return incarnation, r.done() == nil
 }
 
-// stateFailed ends the node because of its state engine. A damaged table stays
-// damaged.
+// stateFailed handles a fatal error of the state engine. A restart does not fix a corrupt table, so that error comes
+// with advice.
 func (h *Host) stateFailed(err error) {
 	if errors.Is(err, mvcc.ErrDamagedTable) {
 		err = fmt.Errorf("%w (move the data directory away, start the node with an empty one and --join, and run idb cluster replace: it is rebuilt from the others)", err)
@@ -195,7 +190,7 @@ func (h *Host) stateFailed(err error) {
 	h.fatal(err)
 }
 
-// stateError is why the state engine did not open.
+// stateError wraps the error with which the state engine failed to open.
 func (h *Host) stateError(begun bool, err error) error {
 	if !begun || files.NoSpace(err) || files.NoDescriptors(err) || errors.Is(err, os.ErrPermission) {
 		return fmt.Errorf("shardgroup: %w", err)
@@ -212,8 +207,7 @@ func (e oneLine) Error() string {
 	return strings.Join(strings.FieldsFunc(e.error.Error(), func(r rune) bool { return r == '\n' }), "; ")
 }
 
-// checkState refuses a state directory without the file that the engine begins
-// with: it would begin anew.
+// checkState fails if the state directory has no manifest marker. The engine would silently create an empty store.
 func (h *Host) checkState(dir string) error {
 	names, err := h.cfg.FS.List(dir)
 	if ok, e := files.Exists(h.cfg.FS, dir); e == nil && !ok {
@@ -230,20 +224,20 @@ func (h *Host) checkState(dir string) error {
 	return partError(h.cfg.FS.PathJoin(dir, "marker.manifest.*"), "is missing")
 }
 
-// checkGroups compares what the stores have of each group, before the start
-// counts: until then what was there before can be put back.
+// checkGroups checks that the stores agree about each group. It runs before the stamps are raised, so after a failure
+// the operator can still put the right files back.
 func (h *Host) checkGroups() error {
 	for _, n := range h.logs.Groups(keyGroup) {
 		id := placement.GroupID(n)
 		if h.logs.Get(groupKey(keyPending, id)) != nil {
-			continue // they meet when the install is complete
+			continue // the stores agree again when the install completes
 		}
 		spec, err := decodeGroup(id, h.logs.Get(groupKey(keyGroup, id)))
 		if err != nil {
 			return err
 		}
 		if spec.phase == phaseClearing || spec.phase == phaseGoing {
-			continue // nothing of it is kept
+			continue // the replica is being deleted
 		}
 		m, err := h.markerOf(id)
 		if err != nil {
@@ -262,8 +256,8 @@ func (h *Host) checkGroups() error {
 	return nil
 }
 
-// checkMeet refuses a replica whose log, state and votes do not meet: one of them
-// was put back from another time. m is its snapshot, applied how far its state is.
+// checkConsistent checks that a replica's log, state and votes fit together. If they do not, one of them was restored
+// from another time. m is the snapshot marker, and applied is the state's applied index.
 func (h *Host) checkMeet(id placement.GroupID, m marker, applied uint64, logs raft.LogStore, stable raft.StableStore) error {
 	if applied < m.applied {
 		return partError(h.cfg.path("state"), fmt.Sprintf("is older than the log: it has %s at %d, and had it at %d", id, applied, m.applied))
@@ -293,13 +287,12 @@ func (h *Host) checkMeet(id placement.GroupID, m marker, applied uint64, logs ra
 	return h.checkTerm(h.cfg.path("raft.db"), stable, id.String(), max(last, m.index), term)
 }
 
-// checkTerm refuses votes that are older than the log beside them: a node knows
-// a term before it has an entry of it. The very first entry is written before.
+// checkTerm fails if the vote store is older than the log. A node persists a term before it stores an entry of that
+// term. The only exception is the bootstrap entry.
 //
-// The first release also took entries of a term that it did not know yet, from a
-// leader that was just deposed (package transport refuses to send them). The first
-// start after it raises the known term to that of the log. The node has no vote in
-// that term that it could forget.
+// The first release could also store entries of an unknown term, sent by a leader that had just been deposed (package
+// transport now prevents that). The first start after an upgrade from it raises the stored term to that of the log.
+// This is safe, because the node cast no vote in that term.
 func (h *Host) checkTerm(path string, stable raft.StableStore, what string, last, term uint64) error {
 	if last <= 1 {
 		return nil

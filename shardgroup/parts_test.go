@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Votes that know an earlier term than the log are refused. The first start after the
-// first release puts them right, unless they are gone.
+// A vote store with an earlier term than the log is rejected. The first start after an upgrade from the first release
+// repairs it, unless it is missing.
 func TestVotesKnowTheTermOfTheLog(t *testing.T) {
 	for _, tc := range []struct {
 		life, known, term uint64

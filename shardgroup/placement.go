@@ -25,10 +25,10 @@ import (
 // PlacementMachine is the placement group's state machine. placement.Machine
 // is one.
 type PlacementMachine interface {
-	// Apply carries out an entry; an error means that it cannot be understood
-	// and the replica must halt. Empty data is nobody's entry.
+	// Apply applies an entry. An error means that the entry cannot be decoded and the replica must halt. Entries with
+	// empty data are reserved for this package.
 	Apply(index uint64, data []byte) (*placement.Result, error)
-	// Snapshot and Restore are the whole state as bytes.
+	// Snapshot and Restore serialize and replace the whole state.
 	Snapshot() ([]byte, error)
 	Restore([]byte) error
 }
@@ -63,7 +63,7 @@ func OpenPlacementStore(dir string, log hclog.Logger) (PlacementStore, error) {
 	return &boltPlacementStore{BoltStore: bolt, FileSnapshotStore: snaps}, nil
 }
 
-// Placement is this node's replica of the placement group: a placement.Log.
+// Placement is this node's replica of the placement group. It implements placement.Log.
 type Placement struct {
 	replica
 	members []Member
@@ -74,21 +74,20 @@ type Placement struct {
 
 var _ placement.Log = (*Placement)(nil)
 
-// StartPlacement starts this node's replica of the placement group. The
-// machine is restored from the group's snapshot and log. Whoever starts the
-// node remembers that it is a member.
+// StartPlacement starts this node's replica of the placement group. The state machine is restored from the group's
+// snapshot and log. The caller is responsible for persisting that the node is a member.
 func (h *Host) StartPlacement(members []Member, machine PlacementMachine) (*Placement, error) {
 	return h.startPlacement(GroupSpec{ID: 0, Members: members}, machine)
 }
 
-// JoinPlacement starts a replica of the placement group on a node that was not
-// among those that made the group. The leader fills it.
+// JoinPlacement starts an empty replica of the placement group on a node that is not a founding member. The leader
+// sends it the state.
 func (h *Host) JoinPlacement(machine PlacementMachine) (*Placement, error) {
 	return h.startPlacement(GroupSpec{ID: 0, Generation: 1, Members: []Member{{Node: h.cfg.NodeID, Incarnation: h.cfg.Incarnation}}}, machine)
 }
 
-// LeavePlacement ends this node's replica: the node is no member any more. The
-// store stays, with the votes that were given.
+// LeavePlacement stops this node's replica after the node was removed from the group. The store is kept, including
+// its votes.
 func (h *Host) LeavePlacement() error {
 	h.mu.Lock()
 	p := h.placement
@@ -110,17 +109,17 @@ func (h *Host) LeavePlacement() error {
 	return h.setPlaced(PlacedLeft)
 }
 
-// Placed says how a node takes part in the placement group. It is on disk.
+// Placed is a node's role in the placement group. The values are stored on disk.
 type Placed byte
 
 const (
-	PlacedNever   Placed = 0 // it has no replica, and had none
-	PlacedFounder Placed = 1 // it was among those that made the group
-	PlacedLeft    Placed = 2 // it is no member any more
+	PlacedNever   Placed = 0 // it never had a replica
+	PlacedFounder Placed = 1 // it is a founding member
+	PlacedLeft    Placed = 2 // it is no longer a member
 	PlacedJoined  Placed = 3 // it became a member later
 )
 
-// Placed is how this node takes part in the placement group.
+// Placed returns this node's role in the placement group.
 func (h *Host) Placed() (Placed, error) {
 	b := h.logs.Get(groupKey(keyPlaced, 0))
 	switch {
@@ -199,7 +198,7 @@ func openPlacement(h *Host, spec GroupSpec, machine PlacementMachine) (*Placemen
 		}
 	}
 	p.store = store
-	if err := files.SyncDir(h.cfg.FS, dir); err != nil { // bbolt does not
+	if err := files.SyncDir(h.cfg.FS, dir); err != nil { // bbolt does not sync the directory
 		return nil, errors.Join(err, store.Close())
 	}
 	fail := func(err error) (*Placement, error) { return nil, errors.Join(err, store.Close()) }
@@ -235,7 +234,7 @@ func openPlacement(h *Host, spec GroupSpec, machine PlacementMachine) (*Placemen
 		return fail(err)
 	}
 	conf := h.cfg.raftConfig(p.self, p.notify, p.log.Named("raft"))
-	// The state is in memory only: it comes from the snapshot and the log.
+	// The state is only in memory, and is rebuilt from the snapshot and the log.
 	conf.NoSnapshotRestoreOnStart = false
 	conf.SnapshotInterval = time.Minute
 	conf.SnapshotThreshold = 4096
@@ -248,8 +247,7 @@ func openPlacement(h *Host, spec GroupSpec, machine PlacementMachine) (*Placemen
 	return p, nil
 }
 
-// checkPlacement refuses a store that lacks a part of what the group's state is
-// made from.
+// checkPlacement checks that the store's snapshot, log and votes are complete and fit together.
 func (h *Host) checkPlacement(dir string, store PlacementStore, stable raft.StableStore) error {
 	first, err := store.FirstIndex()
 	if err != nil {
@@ -265,7 +263,7 @@ func (h *Host) checkPlacement(dir string, store PlacementStore, stable raft.Stab
 	}
 	covered, term := uint64(0), uint64(0)
 	if len(list) > 0 {
-		_, r, err := store.Open(list[0].ID) // reads all of it
+		_, r, err := store.Open(list[0].ID) // verifies the whole snapshot
 		if err != nil {
 			return fmt.Errorf("%w: %s is damaged: %w (%s)", ErrPart, filepath.Join(dir, "snapshots", list[0].ID), err, AdvicePart)
 		}
@@ -285,8 +283,7 @@ func (h *Host) checkPlacement(dir string, store PlacementStore, stable raft.Stab
 	return h.checkTerm(filepath.Join(dir, "raft.db"), stable, "placement", max(last, covered), term)
 }
 
-// markPlaced remembers that the store is there, before anything is promised
-// with it.
+// markPlaced records that the store exists, before the replica votes or acknowledges an entry.
 func (h *Host) markPlaced(store PlacementStore, joined bool) error {
 	now := PlacedFounder
 	if joined {
@@ -302,13 +299,12 @@ func (h *Host) markPlaced(store PlacementStore, joined bool) error {
 	return h.setPlaced(now)
 }
 
-// Propose appends data and answers what the machine answered to it. Errors are
-// as Group.Propose's.
+// Propose replicates data and returns the state machine's result. The errors are those of Group.Propose.
 func (p *Placement) Propose(ctx context.Context, data []byte) (any, error) {
 	if len(data) == 0 {
 		return nil, errors.New("shardgroup: an empty placement entry is nobody's")
 	}
-	if len(data) > MaxCommandBytes { // it would be in the log, and never reach another replica
+	if len(data) > MaxCommandBytes { // it would enter the log but could never be replicated
 		return nil, &api.Error{Code: api.CodeFrameTooLarge, Message: fmt.Sprintf(
 			"the change of the catalog has %d bytes, at most %d are possible (send less in one request)", len(data), MaxCommandBytes)}
 	}
@@ -325,7 +321,7 @@ func (p *Placement) Propose(ctx context.Context, data []byte) (any, error) {
 		err    error
 	}
 	done := make(chan outcome, 1)
-	// Handing over waits for raft's loop, which a slow disk may hold up.
+	// propose blocks on raft's main loop, which a slow disk may delay.
 	p.host.spawn(func() {
 		if !p.propose(data, term, func(answer any, err error) { done <- outcome{answer, err} }) {
 			done <- outcome{err: raft.ErrRaftShutdown}
@@ -350,20 +346,20 @@ func (p *Placement) Propose(ctx context.Context, data []byte) (any, error) {
 	}
 }
 
-// changeTakenFull is takenFull of the placement group's entries.
+// placementAllowedWhenFull is allowedWhenFull for the placement group's entries.
 func changeTakenFull(data []byte) bool {
 	c, err := placement.DecodeCommand(data)
 	return err == nil && (c.DropCollection != nil || c.DropAll != nil || c.FinishDrop != nil || c.DropIndex != nil || c.EndMove != nil || c.MoveDone != nil)
 }
 
-// Status is what this replica knows of itself.
+// Status returns this replica's local status.
 func (p *Placement) Status() api.GroupStatus {
 	s := p.replica.status()
 	s.Flushed = s.Applied
 	return s
 }
 
-// Members are those that the group was started with.
+// Members returns the members that the group was started with.
 func (p *Placement) Members() []Member { return slices.Clone(p.members) }
 
 func (p *Placement) close() error {
@@ -371,7 +367,7 @@ func (p *Placement) close() error {
 	return p.store.Close()
 }
 
-// watchedLogs ends the node when the log fails.
+// watchedLogs is a raft.LogStore whose errors are fatal for the node.
 type watchedLogs struct {
 	raft.LogStore
 	spare *files.Spare
@@ -388,8 +384,7 @@ func (l *watchedLogs) failed(err error) error {
 	return err
 }
 
-// GetLog reads an entry. raft panics if it cannot read a committed one, so a
-// failure ends the goroutine instead.
+// GetLog reads an entry. Raft panics if it cannot read a committed entry, so a failure exits the goroutine instead.
 func (l *watchedLogs) GetLog(index uint64, e *raft.Log) error {
 	err := l.failed(l.LogStore.GetLog(index, e))
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
@@ -411,13 +406,13 @@ func (l *watchedLogs) DeleteRange(low, high uint64) error {
 	return l.failed(l.spare.Retry(func() error { return l.LogStore.DeleteRange(low, high) }))
 }
 
-// placementFSM is raft's view of the machine.
+// placementFSM implements raft.FSM for a Placement.
 type placementFSM Placement
 
 var _ raft.ConfigurationStore = (*placementFSM)(nil)
 
-// StoreConfiguration notes that a change of members is applied: reads wait for the
-// index of the last entry, whatever it is.
+// StoreConfiguration records an applied membership change. It advances the applied index, because the read index may
+// be that of any kind of entry.
 func (f *placementFSM) StoreConfiguration(index uint64, c raft.Configuration) {
 	if f.halted.Load() == nil {
 		f.configure(index, c)
@@ -450,13 +445,12 @@ func (f *placementFSM) Apply(l *raft.Log) any {
 	return answer
 }
 
-// maxPlacementSnapshot bounds what Restore reads, and so what Snapshot may write: a replica
-// without a new snapshot keeps its log, and one that cannot read its own does not start. The
-// catalog, the remembered answers and the audit records have limits that keep it far below.
+// maxPlacementSnapshot bounds what Restore reads, and therefore what Snapshot may write. A replica that cannot take a
+// snapshot only keeps its log, but one that cannot read its snapshot does not start. The limits of the catalog, the
+// stored request results and the audit records keep the state far below this size.
 const maxPlacementSnapshot = transport.MaxMemorySnapshot
 
-// The state's index goes before the state in a snapshot, so that a restored
-// replica knows what it has applied:
+// Snapshot serializes the state after its index, so that a restored replica knows what it has applied:
 //
 //	| version u8 = 1 | index u64 | state… |
 func (f *placementFSM) Snapshot() (raft.FSMSnapshot, error) {
@@ -522,5 +516,5 @@ func (s placementSnapshot) Persist(sink raft.SnapshotSink) error {
 	return err // raft closes or cancels the sink
 }
 
-// Release has nothing to release.
+// Release does nothing.
 func (s placementSnapshot) Release() {}

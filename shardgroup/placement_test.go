@@ -12,7 +12,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// lines is a machine that remembers every entry.
+// lines is a state machine that records every entry.
 type lines struct {
 	mu sync.Mutex
 	v  []string
@@ -161,7 +161,7 @@ func TestPlacementGroup(t *testing.T) {
 	leaks()
 }
 
-// sized is a machine whose state has so many bytes.
+// sized is a state machine whose state has the given size.
 type sized int
 
 func (sized) Apply(uint64, []byte) (*placement.Result, error) { return &placement.Result{}, nil }

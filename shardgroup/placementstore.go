@@ -17,8 +17,8 @@ import (
 	files "github.com/impossibledb/idb/fsm/vfs"
 )
 
-// oldestKeyName is where the store has the oldest data key that its file may use, free pages included.
-// Without it the file may have plain text.
+// oldestKeyName is the key under which the store records the oldest data key that its file may use, including in free
+// pages. If it is missing, the file may contain plaintext.
 var oldestKeyName = []byte("oldest data key")
 
 // sealedStore encrypts the entries and snapshots of a PlacementStore, if the node has keys, and can replace its
@@ -48,7 +48,7 @@ func (h *Host) openPlacementStore() (*sealedStore, error) {
 	return s, nil
 }
 
-// use is called as defer s.use()().
+// use read-locks the store and returns the unlock function. Call it as defer s.use()().
 func (s *sealedStore) use() func() {
 	s.mu.RLock()
 	return s.mu.RUnlock
@@ -159,7 +159,7 @@ func (k *sealedSink) Close() error {
 	return k.SnapshotSink.Close()
 }
 
-// Open returns a snapshot decrypted, as other nodes get it.
+// Open returns a decrypted snapshot, which is also the form that is sent to other nodes.
 func (s *sealedStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, r, err := s.PlacementStore.Open(id)
 	if err != nil || s.keys == nil {
@@ -195,7 +195,7 @@ func (s *sealedStore) compact(fs files.FS, path string) error {
 	copyErr := replaceBolt(fs, path)
 	reopened, err := openBolt(path)
 	if err != nil {
-		return errors.Join(copyErr, err) // the next use of the closed store ends the node
+		return errors.Join(copyErr, err) // the next use of the closed store is fatal
 	}
 	if store.BoltStore = reopened; copyErr != nil || s.keys == nil {
 		return copyErr

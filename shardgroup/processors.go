@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// processors is what the machine's processors and this process have done so far.
+// cpuUsage holds the cumulative CPU times of the host and of this process.
 type processors struct {
-	idle, all float64       // of the machine, in ticks; 0: the system does not tell
-	own       time.Duration // that this process has used
+	idle, all float64       // of the host, in ticks; 0: not available
+	own       time.Duration // used by this process
 }
 
 func readProcessors() (p processors) {
@@ -37,8 +37,8 @@ func readProcessors() (p processors) {
 	return p
 }
 
-// left is the part of the time since before that processors had nothing to do: the machine's,
-// or those that this process may use, whichever is less.
+// idleFraction returns the idle fraction of CPU time since before. It is that of the host or that of the CPUs which
+// this process may use, whichever is smaller.
 func (p *processors) left(before *processors, since time.Duration) float64 {
 	left := 1 - float64(p.own-before.own)/(float64(since)*float64(runtime.GOMAXPROCS(0)))
 	if all := p.all - before.all; all > 0 {
@@ -47,7 +47,7 @@ func (p *processors) left(before *processors, since time.Duration) float64 {
 	return left
 }
 
-// threadTime is how long the calling thread has had a processor.
+// threadTime returns the CPU time of the calling thread.
 func threadTime() time.Duration {
 	var t unix.Timespec
 	if unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t) != nil {

@@ -16,14 +16,14 @@ import (
 // between nodes, or it could never be replicated.
 const MaxCommandBytes = transport.MaxEntryBytes - 1<<10
 
-// Outcome is what became of one command of ProposeMany.
+// Outcome is the result of one command of ProposeMany.
 type Outcome struct {
 	Result fsm.Result
-	Err    error // as Propose's
+	Err    error // as for Propose
 }
 
-// newProposal checks a command, so that one that cannot be packed does not
-// spoil the others of its entry.
+// newProposal validates and measures a command, so that a command that cannot be encoded does not fail the others in
+// its entry.
 func (g *Group) newProposal(c fsm.Command, now time.Time, done func(fsm.Result, error)) (*leader.Proposal, error) {
 	if err := c.Check(); err != nil {
 		return nil, fmt.Errorf("shardgroup: command cannot be proposed: %w", err)
@@ -55,7 +55,7 @@ func rejecting(r fsm.Rejection, done func(fsm.Result, error)) (fsm.Command, func
 	}
 }
 
-// single is one command that a caller waits for.
+// single receives the outcome of one command for a waiting caller.
 type single struct {
 	out  Outcome
 	done chan struct{}
@@ -68,10 +68,9 @@ func (s *single) end(r fsm.Result, err error) {
 	close(s.done)
 }
 
-// Propose replicates one command and answers its result. It fails with
-// *NotLeaderError, ErrOverloaded, ErrDiskFull, ErrTimeout or ErrStopped if
-// nothing was done, and with ErrOutcomeUnknown if the command may yet be
-// applied. The end of ctx stops the waiting, not the command.
+// Propose replicates one command and returns its result. It fails with *NotLeaderError, ErrOverloaded, ErrDiskFull,
+// ErrTimeout or ErrStopped if nothing was done, and with ErrOutcomeUnknown if the command may still be applied.
+// Canceling ctx stops the waiting, not the command.
 func (g *Group) Propose(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	if err := g.admit(ctx, &c); err != nil {
 		return fsm.Result{}, err
@@ -79,8 +78,8 @@ func (g *Group) Propose(ctx context.Context, c fsm.Command) (fsm.Result, error) 
 	return g.proposeOne(ctx, c, false)
 }
 
-// proposeOwn replicates a command of the group's own, also when the disk is
-// nearly full: these make room, or are tiny.
+// proposeInternal replicates one of the group's internal commands. It ignores the queue limits and a nearly full
+// disk, because these commands free space or are tiny.
 func (g *Group) proposeOwn(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	if _, err := g.term(ctx); err != nil {
 		return fsm.Result{}, err
@@ -102,16 +101,15 @@ func (g *Group) proposeOne(ctx context.Context, c fsm.Command, essential bool) (
 	return s.out.Result, s.out.Err
 }
 
-// ProposeMany replicates commands and answers one outcome for each. They are
-// applied in their order unless leadership is handed over meanwhile. They may
-// come to lie in several entries, and some may fail while others do not.
+// ProposeMany replicates commands and returns one outcome for each. They are applied in order unless leadership is
+// transferred meanwhile. They may be spread over several entries, and some may fail while others succeed.
 func (g *Group) ProposeMany(ctx context.Context, cs []fsm.Command) []Outcome {
 	outs := make([]Outcome, len(cs))
 	if len(cs) == 0 {
 		return outs
 	}
 	fail := func(err error) []Outcome {
-		// The commands' own outcomes may still be written to: answer others.
+		// The callbacks may still write to the outer slice, so return a new one.
 		outs := make([]Outcome, len(cs))
 		for i := range outs {
 			outs[i].Err = err
@@ -134,7 +132,7 @@ func (g *Group) ProposeMany(ctx context.Context, cs []fsm.Command) []Outcome {
 				close(done)
 			}
 		}
-		if ctx.Err() != nil { // measuring the index work of the commands before may have taken long
+		if ctx.Err() != nil { // measuring the index work of the earlier commands may have taken long
 			end(fsm.Result{}, ErrTimeout)
 			continue
 		}
@@ -145,7 +143,7 @@ func (g *Group) ProposeMany(ctx context.Context, cs []fsm.Command) []Outcome {
 		}
 		p.Span = span
 		if p.IndexBytes > 0 {
-			// The command was measured without those before it, whose index entries it may remove.
+			// The command was measured without the earlier commands, whose index entries it may remove.
 			mostIndexBytes = max(mostIndexBytes, p.IndexBytes)
 			p.IndexBytes = mostIndexBytes
 		}
@@ -158,8 +156,8 @@ func (g *Group) ProposeMany(ctx context.Context, cs []fsm.Command) []Outcome {
 	return outs
 }
 
-// admit refuses what cannot be proposed now, and waits for a term that begins. c is nil for several
-// commands.
+// admit returns an error if c cannot be proposed now. If this node has just been elected, it waits until the node is
+// ready to serve. c is nil for a batch of commands.
 func (g *Group) admit(ctx context.Context, c *fsm.Command) error {
 	if ctx.Err() != nil {
 		return ErrTimeout
@@ -173,10 +171,9 @@ func (g *Group) admit(ctx context.Context, c *fsm.Command) error {
 	return g.shortOfDisk()
 }
 
-// takenFull says that a full disk does not refuse a command. What drops a collection or an index
-// makes room. What only brings a transaction to its end writes what has been stored since the
-// prepare, and reads need to know the outcome. Until a partition's move has ended nobody may serve
-// the partition, and its rows may lie on the disk twice.
+// allowedWhenFull reports whether a command is accepted on a full disk. Dropping a collection or an index frees
+// space. Finishing a transaction writes only what was stored at prepare, and reads need its outcome. Until a
+// partition move ends, no group may serve the partition, and its rows may be on the disk twice.
 func takenFull(c *fsm.Command) bool {
 	switch {
 	case c.Txn != nil:
@@ -187,7 +184,7 @@ func takenFull(c *fsm.Command) bool {
 	return c.Drop != nil || c.SetIndexes != nil
 }
 
-// shortOfDisk says why nothing may be written, if that is so.
+// checkDiskSpace returns an error if the leader, or too many members for a quorum, lack disk space.
 func (g *Group) shortOfDisk() error {
 	if g.host.full.Load() {
 		return &DiskFullError{Group: g.id, Nodes: []placement.NodeID{g.host.cfg.NodeID}}
@@ -198,15 +195,14 @@ func (g *Group) shortOfDisk() error {
 	return nil
 }
 
-// await waits for a caller's outcomes.
+// await waits until done is closed. It returns ErrOutcomeUnknown if ctx ends or the group shuts down first.
 func (g *Group) await(ctx context.Context, done <-chan struct{}) error {
 	select {
 	case <-done:
 		return nil
 	case <-ctx.Done():
 	case <-g.stop:
-		// What was still queued is being refused just now; what is in flight
-		// gets an outcome while raft settles.
+		// Queued commands are being rejected right now. Those in flight get their outcome while raft shuts down.
 		select {
 		case <-done:
 			return nil
@@ -222,7 +218,7 @@ func (g *Group) await(ctx context.Context, done <-chan struct{}) error {
 	}
 }
 
-// drain waits until the entries that a reader has to see have landed. landed may be nil: they have.
+// drain waits until the entries that a reader must see have been applied. A nil channel means that they already are.
 func (g *Group) drain(ctx context.Context, landed <-chan error) error {
 	if landed == nil {
 		return nil
@@ -237,10 +233,9 @@ func (g *Group) drain(ctx context.Context, landed <-chan error) error {
 	}
 }
 
-// StartLater takes a command that nobody waits for, what a coordinator has
-// left to do when its client has the answer: it goes with the group's next entry
-// (leader.Scheduler.Defer). done is called once, on a goroutine that must not
-// wait. False: the group takes nothing now.
+// ProposeDeferred proposes a command that no client waits for, such as a coordinator's cleanup after it has
+// responded. The command is added to the group's next entry (leader.Scheduler.Defer). done is called once and must
+// not block. ProposeDeferred returns false, and does not call done, if the group cannot accept the command now.
 func (g *Group) StartLater(c fsm.Command, done func(fsm.Result, error)) bool {
 	p, ok := g.starting(c, done)
 	if !ok {
@@ -258,8 +253,8 @@ func (g *Group) StartLater(c fsm.Command, done func(fsm.Result, error)) bool {
 	return true
 }
 
-// beginWait and endWait bracket a wait for locks of this group: nothing is
-// deferred meanwhile that may let them go.
+// beginWait and endWait bracket a wait for locks in this group. Meanwhile no command is deferred, because it might
+// release the locks.
 func (g *Group) beginWait() { g.writer.step(func(s *leader.Scheduler) { s.Urge(1) }) }
 
 func (g *Group) endWait() { g.writer.step(func(s *leader.Scheduler) { s.Urge(-1) }) }

@@ -2,21 +2,20 @@ package shardgroup
 
 import "time"
 
-// idlePulse is how often the loops of a leader come round whose group nobody writes.
+// idleInterval is how often a leader's loops run while the group has no writes.
 const idlePulse = time.Second
 
-// pulse paces a loop of a leader. It comes round every so often while the group is
-// written, else seldom; the next entry that is applied wakes it. So a group without
-// traffic costs next to nothing, and nothing that it has to do waits for longer.
-// One goroutine uses it.
+// idleTicker schedules one of a leader's loops. It fires at the normal interval while entries are being applied, and
+// at a longer one otherwise. The next applied entry wakes the loop early. So an idle group costs almost nothing, and
+// new work is not delayed. It is not safe for concurrent use.
 type pulse struct {
 	every time.Duration
 	idle  time.Duration
 	timer *time.Timer
-	news  chan struct{} // of capacity 1; something was applied after a rest
-	asked chan struct{} // of capacity 1; full while applied is to tell news
+	news  chan struct{} // capacity 1; signaled when an entry is applied after an idle period
+	asked chan struct{} // capacity 1; full while a callback is registered with applied
 
-	clock   *stopwatch // the node's
+	clock   *stopwatch // shared by the node
 	applied *watermark
 	seen    uint64
 }
@@ -28,8 +27,8 @@ func (r *replica) newPulse(every time.Duration) *pulse {
 	}
 }
 
-// rest sets when the loop comes round next: soon if it is busy, or if something was
-// applied since the last rest.
+// schedule sets the next tick. It uses the normal interval if busy is set or an entry was applied since the last
+// call.
 func (p *pulse) rest(busy bool) {
 	now := p.applied.load()
 	if busy || now != p.seen {
@@ -37,13 +36,13 @@ func (p *pulse) rest(busy bool) {
 		p.timer.Reset(p.every)
 		return
 	}
-	// All idle loops of the node come round at the same moment: waking the process costs more than their work.
+	// Align all idle loops of the node, because waking the process costs more than their work.
 	p.timer.Reset(p.idle - time.Duration(p.clock.now())%p.idle)
 	select {
 	case p.asked <- struct{}{}:
 		p.applied.when(now+1, func(reached bool) {
 			if !reached {
-				return // the replica stops
+				return // the replica is stopping
 			}
 			<-p.asked
 			select {

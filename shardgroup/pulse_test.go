@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The idle loops of a node come round together, whenever each began to rest.
+// The idle loops of a node tick together, regardless of when each became idle.
 func TestIdlePulsesComeTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &Host{cfg: Config{}.withDefaults(), clock: newStopwatch()}

@@ -14,47 +14,58 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Snapshot gives what a footprint's reads need: they are linearizable (at is 0),
-// or stable at a timestamp, and no transaction that they must see is unresolved.
-// It fails on a replica that does not lead, or cannot prove it.
+// Snapshot returns a view for reading a footprint. The reads are linearizable if at is 0, and stable at that
+// timestamp otherwise. Every transaction that they must see is resolved. Snapshot fails if this replica is not the
+// leader or cannot confirm its leadership.
 //
-// Stable means that nothing is written at or below the timestamp any more, for as
-// long as the history reaches back, whoever leads next. It does not order the
-// timestamp after writes acknowledged elsewhere: take it from Clock for that.
+// Stable means that no leader will write at or below the timestamp, so the reads are repeatable while the history is
+// retained. It does not order the timestamp after writes that were acknowledged elsewhere; for that, take it from
+// Clock.
 func (g *Group) Snapshot(ctx context.Context, at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, error) {
 	return g.BeginSnapshot(at, f)(ctx)
 }
 
-// BeginSnapshot is Snapshot up to where it waits; what it answers waits, once.
-// Snapshots of several groups are begun side by side and waited for in turn.
+// BeginSnapshot starts Snapshot without blocking. The returned function waits for the rest, and may be called once.
+// This lets a caller start snapshots of several groups concurrently and then wait for each.
 func (g *Group) BeginSnapshot(at hlc.Timestamp, f fsm.Footprint) func(context.Context) (fsm.Snapshot, error) {
 	return g.begin(at, f).snapshot
 }
 
-// pending is a read that was begun and may have to wait.
+// pendingRead is a read that has started and may have to wait.
+//
+// A read must see every write that is ordered before it, including writes that are in flight or prepared. It takes
+// three steps:
+//
+//  1. Establish the read point. A linearizable read joins a leadership confirmation. A read at a timestamp closes the
+//     timestamp (see ceilingRaiser), and waits for the entries in flight at or below it that affect the footprint.
+//  2. Resolve the intents in the footprint. The coordinator partition supplies each transaction's outcome, and the
+//     intents of committed transactions become versions.
+//  3. Create the fsm.Snapshot, which can read only the footprint.
+//
+// Invariant: applied is read before step 2. The snapshot rejects partitions that arrived after that index, because
+// step 2 may have missed their intents.
 type pending struct {
 	g  *Group
 	at hlc.Timestamp
 	of fsm.Footprint
 
-	keys         []fsm.ReadKey // whose entries in flight matter; nil: all do
-	applied      uint64        // when prepared transactions were looked for
-	ready        bool          // the replica may be read, or err says why not
+	keys         []fsm.ReadKey // wait only for entries in flight that touch these; nil: for all
+	applied      uint64        // applied index before intents were resolved
+	ready        bool          // step 1 is complete, or has failed with err
 	err          error
-	confirmation *confirmation // confirms; nil: the read is at a timestamp
-	landed       <-chan error  // of the promise; nil: it is not made yet
+	confirmation *confirmation // nil for a read at a timestamp
+	landed       <-chan error  // see drain; nil: the timestamp is not closed yet
 }
 
-// begin goes as far as it need not wait. At a timestamp, a read of documents does
-// not wait for entries in flight that have nothing to do with them, which is mostly
-// all of them.
+// begin does as much of step 1 as it can without blocking. A read of documents at a timestamp skips the entries in
+// flight that do not touch them, which is usually all.
 func (g *Group) begin(at hlc.Timestamp, f fsm.Footprint) *pending {
 	p := &pending{g: g, at: at, of: f}
 	if len(f.Ranges) == 0 {
 		p.keys = f.Documents
 	}
 	switch {
-	case !g.IsLeader(): // wait knows what to do
+	case !g.IsLeader(): // wait handles this case
 	case at == 0:
 		p.confirmation = g.joinConfirmation(nil)
 	case g.machine.Ceiling() < at:
@@ -62,7 +73,8 @@ func (g *Group) begin(at hlc.Timestamp, f fsm.Footprint) *pending {
 	default:
 		g.promise.used(at)
 		if len(g.machine.IntentsOn(p.keys)) > 0 {
-			// Mostly what ends them is on its way; it costs less than to ask home.
+			// The entry that resolves the intents is usually in flight. Waiting for all entries is cheaper than
+			// querying the coordinator partition.
 			p.keys = nil
 		}
 		p.landed, p.err = g.writer.promise(at, p.keys)
@@ -71,8 +83,7 @@ func (g *Group) begin(at hlc.Timestamp, f fsm.Footprint) *pending {
 	return p
 }
 
-// wait returns when the machine may be read, and has every intent resolved that the
-// read must see.
+// wait blocks until the state machine may be read and every intent that the read must see is resolved.
 func (p *pending) wait(ctx context.Context) (err error) {
 	switch {
 	case p.ready:
@@ -100,8 +111,8 @@ func (p *pending) snapshot(ctx context.Context) (fsm.Snapshot, error) {
 	return p.g.machine.ReadResolved(p.applied, p.at, p.g.host.paced(p.of)), nil
 }
 
-// readAt returns when nothing will be written to the documents (nil: to any) at or
-// below ts that is not in the machine.
+// readAt closes ts, and waits until the state machine has applied all writes to keys at or below it. Nil keys means
+// all documents.
 func (g *Group) readAt(ctx context.Context, ts hlc.Timestamp, keys []fsm.ReadKey) error {
 	if _, err := g.term(ctx); err != nil {
 		return err
@@ -120,9 +131,8 @@ func (g *Group) readAt(ctx context.Context, ts hlc.Timestamp, keys []fsm.ReadKey
 	return g.drain(ctx, landed)
 }
 
-// Look says, with leadership confirmed, how far the group's clock is and which
-// transactions are about to write into these collections (nil: into any). It is a
-// fence that keeps nothing back.
+// ReadClock confirms leadership, and returns the group clock and the undecided transactions that write to these
+// collections (nil means all). It is like Fence, but blocks no writes.
 func (g *Group) Look(ctx context.Context, collections []placement.CollectionID) (txn.Fenced, error) {
 	if err := g.ReadIndex(ctx); err != nil {
 		return txn.Fenced{}, err
@@ -132,8 +142,7 @@ func (g *Group) Look(ctx context.Context, collections []placement.CollectionID) 
 	return state, nil
 }
 
-// Verify says whether what a transaction has read in these partitions is still the
-// newest; nil if it is.
+// Verify validates a transaction's reads in these partitions. It returns a nil conflict if they are still current.
 func (g *Group) Verify(ctx context.Context, parts []fsm.PartitionPart, epoch placement.Epoch) (*txn.Conflict, error) {
 	var f fsm.Footprint
 	groupWide := false
@@ -180,8 +189,8 @@ func (g *Group) Verify(ctx context.Context, parts []fsm.PartitionPart, epoch pla
 	return no, err
 }
 
-// Decision is what this group, a transaction's home, has decided. It waits a
-// moment for the word on what is staged.
+// Decision returns the status of a transaction whose coordinator partition is in this group. If the transaction is
+// staged, it first waits briefly for the confirmation.
 func (g *Group) Decision(ctx context.Context, home placement.PartitionID, epoch placement.Epoch, id txn.ID) (txn.Answer, error) {
 	g.awaitConfirm(ctx, home, id)
 	if err := g.ReadIndex(ctx); err != nil {
@@ -190,9 +199,9 @@ func (g *Group) Decision(ctx context.Context, home placement.PartitionID, epoch 
 	return g.machine.Decision(home, epoch, id)
 }
 
-// resolveIntents returns when reads of a footprint, now or (at is not 0) at a time,
-// need not look at intents: what was decided is resolved here, and what is
-// undecided was so at a moment of this call, or will be above at.
+// resolveIntents waits until a read of a footprint can ignore intents. The read is at timestamp at, or of the newest
+// versions if at is 0. Afterward each transaction with an intent is either resolved here, or invisible to the read:
+// it aborted, was undecided at some point during the call, or can only commit above at.
 func (g *Group) resolveIntents(ctx context.Context, f *fsm.Footprint, at hlc.Timestamp) error {
 	if g.machine.LocksHeld() == 0 {
 		return nil
@@ -204,7 +213,7 @@ func (g *Group) resolveIntents(ctx context.Context, f *fsm.Footprint, at hlc.Tim
 	return g.settleHolders(ctx, holders, at)
 }
 
-// settleHolders is resolveIntents of certain transactions.
+// resolveHolders is resolveIntents for the given transactions.
 func (g *Group) settleHolders(ctx context.Context, holders []fsm.Holder, at hlc.Timestamp) error {
 	if len(holders) == 0 {
 		return nil
@@ -256,46 +265,56 @@ func (g *Group) resolveIntent(ctx context.Context, r Resolver, h *fsm.Holder, at
 		g.recovery.note(txn.AbortIfUndecided, &a)
 	}
 	if a.State != txn.Committed || at != 0 && a.At > at {
-		return nil // nothing of it is to be seen; it is resolved in its time
+		return nil // invisible to this read; it is resolved later
 	}
 	if !g.holds(h) {
-		return nil // the coordinator's own message is mostly here already
+		return nil // usually the coordinator's own Resolve has arrived already
 	}
 	if h.Partition == h.Home {
-		return g.notLeader() // another leader has confirmed it, and it is staged here yet
+		return g.notLeader() // another leader has confirmed it, but it is still staged here
 	}
 	_, err = r.Step(ctx, fsm.MessageTxn(h.ID, a.Resolve(h.Partition, h.At)))
 	if err == nil && g.holds(h) && !mutant.On(mutant.ResolvedElsewhere) {
-		// Another leader has resolved it, and here its writes are not readable yet.
+		// Another leader resolved it, and its writes are not readable here yet.
 		return g.notLeader()
 	}
 	return err
 }
 
-// holds says whether what a transaction has prepared is still unresolved here.
+// isPrepared reports whether a transaction is still prepared and unresolved here.
 func (g *Group) holds(h *fsm.Holder) bool { return g.machine.Prepared(h.Partition, h.ID) }
 
-// A ceiling is set above the present, so that one entry serves the reads of some
-// time. A new leader's timestamps begin above the ceiling, so it waits until that
-// time has come. The lead is no longer than an election takes, so that a failover
-// rarely waits.
+// The lead is how far a new ceiling is ahead of the clock, so that one entry covers the reads of that period. A new
+// leader's timestamps start above the ceiling, so it waits until its clock gets there. The lead is no longer than an
+// election takes, so a failover rarely waits.
 const (
 	ceilingLead  = 500 * time.Millisecond // at most, round trips excluded
 	longestLead  = 2 * time.Second        // round trips included; a successor may measure shorter ones
-	leastLead    = 100 * time.Millisecond // where the clock is ahead already
-	handoverLead = 20 * time.Millisecond  // while the leader hands over
+	leastLead    = 100 * time.Millisecond // when the clock is already ahead
+	handoverLead = 20 * time.Millisecond  // during a leadership transfer
 )
 
-// promises raises the ceiling for readers.
+// ceilingRaiser raises the ceiling, the replicated upper bound of all closed timestamps.
+//
+// A read at timestamp T requires that no leader, present or future, writes at or below T afterward. A log entry for
+// every read would be too expensive, so closing T has a replicated part and a local part:
+//
+//  1. If the ceiling is below T, the leader proposes one that is ahead of both T and its clock. Concurrent readers
+//     share that proposal. When a reader comes near the ceiling, the leader raises it in the background.
+//  2. The leader raises its in-memory floor to T (leader.VolatileState), and assigns only timestamps above the floor.
+//  3. The read waits for the entries in flight that have timestamps at or below T.
+//
+// Invariant: a timestamp is closed in this way only if the applied ceiling is at or above it. A new leader starts
+// with its floor at or above the ceiling, so it honors the closed timestamps of its predecessors.
 type promises struct {
 	g         *Group
-	handovers atomic.Int32 // in progress
+	handovers atomic.Int32 // leadership transfers in progress
 
 	mu      sync.Mutex
-	raising *raise // guarded by mu; nil: none on its way
+	raising *raise // guarded by mu; the proposal in flight, or nil
 }
 
-// raise is one entry that raises the ceiling, and everybody who waits for it.
+// ceilingRaise is one proposal to raise the ceiling, shared by all readers that wait for it.
 type raise struct {
 	to   hlc.Timestamp
 	done chan struct{}
@@ -326,7 +345,7 @@ func (p *promises) raise(ctx context.Context, ts hlc.Timestamp) error {
 	return nil
 }
 
-// used raises the ceiling in the background when a reader has come close to it.
+// used raises the ceiling in the background if a read at ts is close to it.
 func (p *promises) used(ts hlc.Timestamp) {
 	if ts.Add(p.lead()/2) > p.g.machine.Ceiling() && ts <= p.g.host.cfg.Clock.Now() {
 		p.start(ts)
@@ -369,8 +388,8 @@ func (p *promises) awaitCeiling(ctx context.Context) {
 	}
 }
 
-// TransferLeadership is that of the replica. The leader first serves until the ceiling has passed, so that its
-// successor need not keep the clients waiting.
+// TransferLeadership transfers leadership to another member. The leader first keeps serving until its clock has
+// passed the ceiling, so that the successor need not keep clients waiting.
 func (g *Group) TransferLeadership(ctx context.Context, to placement.NodeID) error {
 	g.promise.handovers.Add(1)
 	defer g.promise.handovers.Add(-1)
@@ -380,7 +399,7 @@ func (g *Group) TransferLeadership(ctx context.Context, to placement.NodeID) err
 	return g.replica.TransferLeadership(ctx, to)
 }
 
-// start proposes a higher ceiling unless one is on its way.
+// start proposes a higher ceiling, or returns the proposal that is already in flight.
 func (p *promises) start(ts hlc.Timestamp) *raise {
 	p.mu.Lock()
 	defer p.mu.Unlock()

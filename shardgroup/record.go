@@ -11,30 +11,27 @@ import (
 	"github.com/impossibledb/idb/shardgroup/transport"
 )
 
-// Member is one replica's place in a group.
+// Member describes one replica of a group.
 type Member struct {
 	Node        placement.NodeID
-	Incarnation string // of the node when the group was made; empty: any
-	Learner     bool   // gets the log, and has no vote
+	Incarnation string // of the node when the group was created; empty: any
+	Learner     bool   // receives the log but does not vote
 }
 
-// serverID is the member's name in raft's configuration. The incarnation is
-// part of it: a node that lost its data is another server.
+// serverID returns the member's ID in raft's configuration. It includes the incarnation, so a node that lost its data
+// is a different server.
 func (m Member) serverID() raft.ServerID { return transport.ServerID(m.Node, m.Incarnation) }
 
-// GroupSpec says with whom a replica begins. Afterwards the group's log says who
-// its members are.
+// GroupSpec holds the initial membership of a replica. After the start, the group's log defines the membership.
 type GroupSpec struct {
 	ID placement.GroupID
-	// Members are those that the group was made with. A replica of a later
-	// generation names itself only: it begins empty, belongs to no configuration,
-	// and learns everything from the leader.
+	// Members lists the founding members. A replica of a later generation lists only itself: it starts empty, without
+	// a configuration, and receives everything from the leader.
 	Members []Member
-	// Generation is the replica's (placement.ReplicaState). Zero: it was made with
+	// Generation is the replica's generation (placement.ReplicaState). It is zero for a replica that was created with
 	// the group.
 	Generation uint64
-	// Preferred is the member that should lead when nothing speaks against it;
-	// it only spreads load. Empty: none.
+	// Preferred is the member that should lead if it can. It only balances load. May be empty.
 	Preferred placement.NodeID
 
 	phase phase
@@ -63,7 +60,7 @@ func (s GroupSpec) validate() error {
 	return nil
 }
 
-// self is the name under which a node of this incarnation is a member.
+// self returns the server ID under which this incarnation of a node is a member.
 func (s GroupSpec) self(n placement.NodeID, incarnation string) (raft.ServerID, error) {
 	for _, m := range s.Members {
 		switch {
@@ -86,7 +83,7 @@ func (s GroupSpec) voters() (n int) {
 	return n
 }
 
-// plain says that members are known by their nodes alone.
+// plain reports whether the members' server IDs have no incarnations.
 func (s GroupSpec) plain() bool { return s.Members[0].Incarnation == "" }
 
 func (s GroupSpec) sameMembers(o GroupSpec) bool {
@@ -119,28 +116,26 @@ func (s GroupSpec) configuration() raft.Configuration {
 
 const maxMembers = 15
 
-// Versions of the records below. Zero is never valid, so a zeroed block is
-// told from a record; a larger one was written by a newer version.
+// Versions of the records below. Zero is never valid, so a zeroed block cannot pass for a record. A larger version
+// was written by a newer release.
 const (
 	recordVersion = 1
-	// builtVersion is of group records of replicas that were made later than
-	// their group.
+	// builtVersion is the version of the group record of a replica that was added to an existing group.
 	builtVersion = 2
 )
 
-// phase says how far a replica is that was made later than its group. It is on
-// disk.
+// phase is the lifecycle state of a replica. The values are stored on disk.
 type phase byte
 
 const (
-	// phaseWhole: it has had everything that was committed at one time since its
-	// generation began. Only then it gives votes.
+	// phaseComplete: the replica has applied everything that was committed at some time after its generation began.
+	// It grants votes only in this phase.
 	phaseWhole phase = 0
-	// phaseBuilding: it may lack what its predecessor on this node had.
+	// phaseBuilding: the replica may lack entries that its predecessor on this node had.
 	phaseBuilding phase = 1
-	// phaseClearing: its predecessor's rows and entries are being removed.
+	// phaseClearing: the predecessor's rows and entries are being removed.
 	phaseClearing phase = 2
-	// phaseGoing: the same, and no successor follows.
+	// phaseRemoving: like phaseClearing, but no new replica follows.
 	phaseGoing phase = 3
 )
 
@@ -200,12 +195,11 @@ func decodeGroup(id placement.GroupID, b []byte) (GroupSpec, error) {
 	return s, nil
 }
 
-// marker says that the state up to index is on disk. It is a raft snapshot
-// without the data.
+// marker records that the state up to index is on disk. It is a raft snapshot without the data.
 type marker struct {
 	index, term uint64
-	// applied is the machine's own index at that point: not above index, and
-	// below it if raft's last entries were none of the machine's.
+	// applied is the state machine's applied index at that point. It is at most index, and lower if the last entries
+	// were raft's own.
 	applied   uint64
 	confIndex uint64
 	conf      raft.Configuration
@@ -242,7 +236,7 @@ func decodeMarker(b []byte) (marker, error) {
 	return m, nil
 }
 
-// markerOf is the marker of a group's last snapshot on this node; the zero one: there is none.
+// markerOf returns the marker of a group's last snapshot on this node, or the zero value if there is none.
 func (h *Host) markerOf(id placement.GroupID) (m marker, err error) {
 	if b := h.logs.Get(groupKey(keyMarker, id)); b != nil {
 		if m, err = decodeMarker(b); err != nil {
@@ -252,8 +246,7 @@ func (h *Host) markerOf(id placement.GroupID) (m marker, err error) {
 	return m, err
 }
 
-// decodeConfiguration is raft.DecodeConfiguration, which panics on damage,
-// with an error instead.
+// decodeConfiguration is raft.DecodeConfiguration, but returns an error for corrupt input instead of panicking.
 func decodeConfiguration(b []byte) (c raft.Configuration, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -266,8 +259,8 @@ func decodeConfiguration(b []byte) (c raft.Configuration, err error) {
 	return raft.DecodeConfiguration(b), nil
 }
 
-// pendingInstall is a received snapshot whose tables are complete and synced.
-// From the moment its record is on disk the install will happen.
+// pendingInstall is a received snapshot whose tables are complete and synced. Once its record is on disk, the install
+// completes even after a crash.
 type pendingInstall struct {
 	marker
 	dir string // below DIR/install
@@ -305,8 +298,7 @@ func appendBytes32(b, v []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, uint32(len(v))), v...)
 }
 
-// recordReader takes a record apart. After the first error everything it
-// answers is zero; done tells.
+// recordReader decodes a record. After the first error all methods return zero values, and done returns the error.
 type recordReader struct {
 	b   []byte
 	err error
@@ -331,7 +323,7 @@ func (r *recordReader) take(n int) []byte {
 
 func (r *recordReader) version() { r.versionUpTo(recordVersion) }
 
-// versionUpTo reads the version of a record that has had several.
+// versionUpTo reads the version of a record that has several versions.
 func (r *recordReader) versionUpTo(newest byte) byte {
 	v := r.u8()
 	switch {

@@ -14,11 +14,10 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// lostHome is a resolver for transactions of two homes: nobody reaches home 5, and home 6 has
-// aborted.
+// lostHome is a resolver for two coordinator partitions: partition 5 is unreachable, and partition 6 has aborted.
 type lostHome struct {
 	l     *Group
-	asked atomic.Int64 // home 5
+	asked atomic.Int64 // partition 5
 }
 
 func (h *lostHome) Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error) {
@@ -39,7 +38,7 @@ func (h *lostHome) Decision(context.Context, placement.PartitionID, txn.ID) (txn
 	return txn.Answer{}, ErrTimeout
 }
 
-// Many transactions whose home is out of reach do not keep the leader from settling another one.
+// Many transactions with an unreachable coordinator partition do not keep the leader from recovering another one.
 func TestRecoveryBesideLostHome(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)

@@ -13,10 +13,8 @@ import (
 // ErrLogTruncated: the log does not reach back to the group's first entry.
 var ErrLogTruncated = errors.New("shardgroup: the log does not reach back to the first entry")
 
-// Replay applies the group's log once more, to a machine of its own over an
-// empty engine, up to the entry that this replica has applied. A checker
-// compares the two: state that does not follow from the log is a fault of
-// Apply, of recovery, or of a snapshot.
+// Replay applies the group's log to a new state machine over an empty engine, up to this replica's applied index. A
+// checker compares the two. Any difference is a bug in Apply, in recovery or in snapshots.
 func (g *Group) Replay(engine *mvcc.Engine) (*fsm.Machine, error) {
 	applied := g.machine.Applied()
 	first, err := g.logs.FirstIndex()
@@ -37,7 +35,7 @@ func (g *Group) Replay(engine *mvcc.Engine) (*fsm.Machine, error) {
 			return nil, fmt.Errorf("shardgroup: replay %s: entry %d: %w", g.id, i, err)
 		}
 		if l.Type != raft.LogCommand && l.Type != raft.LogConfiguration {
-			continue // raft keeps it from the machine
+			continue // raft does not pass it to the state machine
 		}
 		e := fsm.Entry{Index: l.Index, Term: l.Term}
 		if l.Type == raft.LogCommand {
@@ -49,7 +47,8 @@ func (g *Group) Replay(engine *mvcc.Engine) (*fsm.Machine, error) {
 				e.Data = l.Data
 			}
 		}
-		if batch = append(batch, e); len(batch) == maxAppendEntries || i == applied { // which is no such entry
+		// The entry at applied reached the state machine, so the loop does not skip it.
+		if batch = append(batch, e); len(batch) == maxAppendEntries || i == applied {
 			if _, err := m.Apply(batch); err != nil {
 				return nil, fmt.Errorf("shardgroup: replay %s up to entry %d: %w", g.id, i, err)
 			}

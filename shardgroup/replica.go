@@ -21,11 +21,21 @@ import (
 	"github.com/impossibledb/idb/shardgroup/transport"
 )
 
-// replica is what shard groups and the placement group have in common: one
-// raft instance, its leadership, and reads confirmed by the voters.
+// replica is the part that shard groups and the placement group share: one raft instance, its leadership, and
+// leadership confirmations.
 //
-// Invariant: ready is not 0 only while this node led the term ready when last
-// heard of, and the first entry of that term has been applied.
+// Winning an election does not make a node ready to serve, because it may not have applied all entries that earlier
+// leaders acknowledged. So a new leader takes these steps (lead):
+//
+//  1. It commits an empty entry and waits until that is applied. All earlier entries are then applied too.
+//  2. It waits up to a second for the agreed time.
+//  3. It calls onReady. A shard group waits there until its clock reaches the ceiling, opens its scheduler with a
+//     floor at or above all earlier timestamps, and starts its maintenance loops.
+//  4. It stores the term in ready. Requests that arrived meanwhile have waited in term, and now proceed.
+//
+// Invariant: ready is nonzero only if this node led that term as of raft's last notification, and the first entry of
+// the term is applied. Notifications lag, so ready does not prove leadership. Reads confirm it with a quorum, and
+// entries carry the term in which they were made (propose).
 type replica struct {
 	host *Host
 	id   placement.GroupID
@@ -33,12 +43,12 @@ type replica struct {
 	log  hclog.Logger
 
 	raft    *raft.Raft
-	running atomic.Bool // raft is set; its own goroutines may not look at it before
+	running atomic.Bool // raft is set; raft's own goroutines must not read that field earlier
 	trans   *transport.RaftTransport
-	stable  *groupStable // nil: the store reports errors by itself
-	logs    *logStore    // nil: the placement group, which has another
+	stable  *groupStable // nil: the store reports its errors itself
+	logs    *logStore    // nil in the placement group, which has its own store
 
-	notify  chan bool     // raft's; consumed by watchLeadership
+	notify  chan bool     // raft's leadership notifications; consumed by watchLeadership
 	stop    chan struct{} // closed when the replica is to stop
 	stopped sync.Once
 	down    chan struct{} // closed when raft has stopped
@@ -46,39 +56,38 @@ type replica struct {
 
 	ready   atomic.Uint64 // term; see the invariant
 	halted  atomic.Pointer[HaltError]
-	applied watermark                  // index of the last entry that the machine has seen
+	applied watermark                  // index of the last entry that the state machine has processed
 	members atomic.Pointer[configured] // the last configuration applied; never nil
 
-	// onReady is called when this node begins to serve as leader, before it is
-	// known to others; onLost when it does not lead any more. Both from one
-	// goroutine.
+	// onReady is called just before this node starts to serve as leader, and onLost when it stops leading. One
+	// goroutine makes both calls.
 	onReady func(term uint64)
 	onLost  func()
-	// onStop is called when the replica begins to stop: its own goroutines end.
+	// onStop is called at the start of shutdown, to stop the owner's goroutines.
 	onStop func()
 
-	flights chan flight // proposed, in order; consumed by collect
+	flights chan flight // in proposal order; consumed by collect
 	flying  atomic.Int64
 
 	mu        sync.Mutex
 	leader    placement.NodeID         // guarded by mu; as last reported
-	leadsNow  bool                     // guarded by mu; raft says leader, ready or not
+	leadsNow  bool                     // guarded by mu; raft reports leadership, ready or not
 	readyCond chan struct{}            // guarded by mu; closed when ready or leadsNow changes
-	next      *confirmation            // guarded by mu; has not begun, nil: none
-	stopping  bool                     // guarded by mu; no read joins a confirmation any more
-	offers    map[raft.ServerID]uint64 // guarded by mu; Progress.Appends of a member at its last offer of leadership in this term
+	next      *confirmation            // guarded by mu; the confirmation that reads can join, or nil
+	stopping  bool                     // guarded by mu; no more reads can join a confirmation
+	offers    map[raft.ServerID]uint64 // guarded by mu; Progress.Appends at the last transfer attempt in this term
 
-	tryRead func([]fsm.ReadKey) fsm.Snapshot // reads for those that have joined a confirmation; nil in the placement group
+	tryRead func([]fsm.ReadKey) fsm.Snapshot // for JoinCallback; nil in the placement group
 
 	reloadMu sync.Mutex // held while raft's settings are changed
 
-	favour atomic.Uint32 // which voter confirmations begin with, modulo their number
+	favour atomic.Uint32 // the voter that confirmations query first, modulo their number
 }
 
-// flight is one entry on its way.
+// inflightEntry is an entry that raft has accepted and whose outcome is not known yet.
 type flight struct {
 	future raft.ApplyFuture
-	// done is called once, with the machine's answer or raft's error.
+	// done is called once, with the state machine's response or raft's error.
 	done func(answer any, err error)
 }
 
@@ -97,7 +106,7 @@ func (r *replica) init(h *Host, spec GroupSpec) (err error) {
 	return err
 }
 
-// start creates the raft instance. The stores must be in order.
+// start creates the raft instance. The stores must have been recovered.
 func (r *replica) start(conf *raft.Config, fsm raft.FSM, logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) (err error) {
 	defer func() {
 		// raft panics if it cannot save the term while it starts.
@@ -152,15 +161,15 @@ func (r *replica) observe(o *raft.Observation) bool {
 	return false
 }
 
-// stopRaftGoroutine ends the goroutine of raft that met a broken disk. The
-// node is cut off by then; raft would panic if it got an error.
+// stopRaftGoroutine exits the raft goroutine that hit a disk failure, because raft would panic on the error. The node
+// is already isolated.
 func (r *replica) stopRaftGoroutine() {
 	if r.running.Load() {
 		runtime.Goexit()
 	}
 }
 
-// watchLeadership follows raft's word on who leads.
+// watchLeadership handles raft's leadership notifications.
 func (r *replica) watchLeadership() {
 	for {
 		select {
@@ -177,8 +186,7 @@ func (r *replica) watchLeadership() {
 	}
 }
 
-// lead commits the first entry of the new term. When it is applied, so is
-// everything that any earlier leader acknowledged.
+// lead makes a newly elected leader ready to serve. The type's comment lists the steps.
 func (r *replica) lead() {
 	r.setLeads(true)
 	if mutant.On(mutant.NoBarrier) {
@@ -192,7 +200,7 @@ func (r *replica) lead() {
 		return
 	}
 	if term == 0 || r.raft.State() != raft.Leader || r.raft.CurrentTerm() != term {
-		return // the next notification says so
+		return // the next notification reports the loss
 	}
 	r.log.Info("leading", "term", term)
 	r.onReady(term)
@@ -200,9 +208,9 @@ func (r *replica) lead() {
 	r.wakeReady()
 }
 
-// firstEntry commits an entry and returns its term; 0: this node does not lead any
-// more, or is stopping. Raft refuses entries until the transfer by which this node
-// lost an earlier term has ended, which may be later than this term's beginning.
+// firstEntry commits an empty entry and returns its term, or 0 if this node has lost leadership or is stopping. Raft
+// rejects entries until the transfer by which this node lost an earlier term has ended, which may be after this term
+// began. So firstEntry retries.
 func (r *replica) firstEntry() uint64 {
 	type outcome struct {
 		term uint64
@@ -232,9 +240,8 @@ func (r *replica) firstEntry() uint64 {
 	}
 }
 
-// awaitTime waits for the time of day, but not for long: it is there when a
-// majority of the nodes is, which a group can do without. False: the replica is
-// stopping.
+// awaitTime waits for the agreed time. The wait is bounded, because the agreed time needs a majority of all nodes,
+// and a group can work without one. It returns false if the replica is stopping.
 func (r *replica) awaitTime() bool {
 	if r.host.cfg.Settled == nil {
 		return true
@@ -261,7 +268,7 @@ func (r *replica) follow() {
 func (r *replica) setLeads(v bool) {
 	r.mu.Lock()
 	r.leadsNow = v
-	clear(r.offers) // a term has replications of its own
+	clear(r.offers) // each term has its own replication goroutines
 	r.mu.Unlock()
 	r.wakeReady()
 }
@@ -273,8 +280,8 @@ func (r *replica) wakeReady() {
 	r.mu.Unlock()
 }
 
-// term waits until this node may serve as leader and answers the term; it
-// fails at once on a node that does not lead.
+// term waits until this node is ready to serve as leader, and returns the term. It fails at once if this node is not
+// the leader.
 func (r *replica) term(ctx context.Context) (uint64, error) {
 	if t := r.ready.Load(); t != 0 && !r.host.dead.Load() && r.halted.Load() == nil {
 		return t, nil
@@ -302,7 +309,7 @@ func (r *replica) term(ctx context.Context) (uint64, error) {
 	}
 }
 
-// check says why the replica serves nothing, if it does not.
+// check returns an error if the replica has halted or is stopping.
 func (r *replica) check() error {
 	if h := r.halted.Load(); h != nil {
 		return h
@@ -328,12 +335,12 @@ func (r *replica) stopError() error {
 func (r *replica) notLeader() error {
 	node, _, _ := r.Leader()
 	if node == r.host.cfg.NodeID {
-		node = "" // it led when it was asked, and does not serve now
+		node = "" // this node is not serving, so do not redirect to it
 	}
 	return &NotLeaderError{Group: r.id, Leader: node}
 }
 
-// Leader is the leader as far as this replica knows.
+// Leader returns the leader as far as this replica knows.
 func (r *replica) Leader() (node placement.NodeID, term uint64, known bool) {
 	if r.raft == nil {
 		return "", 0, false
@@ -345,17 +352,17 @@ func (r *replica) Leader() (node placement.NodeID, term uint64, known bool) {
 	return node, term, node != ""
 }
 
-// IsLeader says whether this node serves as the leader.
+// IsLeader reports whether this node serves as the leader.
 func (r *replica) IsLeader() bool {
 	return r.ready.Load() != 0 && !r.host.dead.Load() && r.halted.Load() == nil
 }
 
-// propose hands an entry to raft's main loop, waiting until that takes it, and
-// calls done when the outcome is known. False: the replica is stopping, and
-// done is not called. Empty data is the first entry of a term.
+// propose submits an entry to raft's main loop, and blocks until the loop accepts it. done is called when the outcome
+// is known. propose returns false, and does not call done, if the replica is stopping. Empty data makes a no-op
+// entry, such as the first of a term.
 //
-// The term that the proposer believes to lead goes with the entry, and every
-// replica drops the entry if the log gave it another one: see leader.Void.
+// The entry carries the term that the proposer believes it leads. Every replica drops the entry if its term in the
+// log is different; see leader.IsStale.
 func (r *replica) propose(data []byte, term uint64, done func(any, error)) bool {
 	select {
 	case <-r.stop:
@@ -369,8 +376,8 @@ func (r *replica) propose(data []byte, term uint64, done func(any, error)) bool 
 	return r.await(r.raft.ApplyLog(l, 0), done)
 }
 
-// await has collect call done with the outcome of an entry. False: the replica
-// has stopped, and done is not called.
+// await makes collect call done with the outcome of an entry. It returns false, and done is not called, if the
+// replica has stopped.
 func (r *replica) await(entry raft.ApplyFuture, done func(any, error)) bool {
 	r.flying.Add(1)
 	select {
@@ -382,10 +389,11 @@ func (r *replica) await(entry raft.ApplyFuture, done func(any, error)) bool {
 	}
 }
 
-// errVoid is the answer to an entry that every replica drops; see propose.
+// errStaleTerm is the response to an entry that every replica drops; see propose.
 var errVoid = errors.New("shardgroup: proposed in another term")
 
-// voidEntry says whether an entry is to be dropped, and checks its form.
+// isStaleEntry reports whether an entry must be dropped because it was proposed in another term. It fails if the
+// entry's term cannot be decoded.
 func voidEntry(l *raft.Log) (bool, error) {
 	if len(l.Data) == 0 {
 		return false, nil
@@ -397,10 +405,9 @@ func voidEntry(l *raft.Log) (bool, error) {
 	return void, nil
 }
 
-// collect waits for entries in the order they were proposed.
+// collect waits for the futures in proposal order and calls their callbacks.
 //
-// A future can hang for ever once raft has shut down; shutdown makes sure that
-// none is left by then.
+// A future can block forever once raft has shut down, so shutdown drains them first.
 func (r *replica) collect() {
 	for {
 		select {
@@ -413,7 +420,7 @@ func (r *replica) collect() {
 			r.flying.Add(-1)
 			f.done(answer, err)
 		case <-r.down:
-			// Nothing is proposed any more; what is left has its outcome.
+			// Nothing more is proposed. Fail the remaining entries.
 			for {
 				select {
 				case f := <-r.flights:
@@ -427,19 +434,18 @@ func (r *replica) collect() {
 	}
 }
 
-// provenAppends is how many messages raft's replication must have got answered
-// since an offer of leadership before the next offer to the same member. Raft
-// takes offers and news of entries in random order, so one is not enough.
+// provenAppends is how many appends to a member must complete between two attempts to transfer leadership to it.
+// Raft's replication goroutine selects randomly between a transfer request and new entries, so one append does not
+// prove that it has consumed the request.
 const provenAppends = 10
 
-// TransferLeadership hands the group to another member and returns when this
-// node does not lead any more, or the attempt failed, after two election timeouts
-// at most. Empty: the member that is closest behind.
+// TransferLeadership transfers leadership to another member. It returns when this node no longer leads, or fails
+// after at most two election timeouts. If to is empty, it picks the follower with the longest log.
 //
-// A failed offer may be left in raft until its replication to that member takes
-// it. A second one would block behind it, beyond the end of the term, and raft
-// would refuse every entry of a later term. So the next offer waits until the
-// replication has done something since the end of the last.
+// The request of a failed transfer may stay queued in raft until the replication goroutine for that member consumes
+// it. A second request would block behind it, beyond the end of the term, and raft would then reject every entry of a
+// later term. So another attempt is rejected until replication to the member has made progress since the last one
+// ended.
 func (r *replica) TransferLeadership(ctx context.Context, to placement.NodeID) error {
 	if !r.IsLeader() {
 		return r.notLeader()
@@ -466,12 +472,12 @@ func (r *replica) TransferLeadership(ctx context.Context, to placement.NodeID) e
 	if again {
 		return fmt.Errorf("shardgroup: %s was offered %s before and has hardly answered since (is it up? if so, try again in a few seconds)", to, r.id)
 	}
-	// Raft allows an election timeout for the entries in flight, the last ones, and the offer.
+	// Raft allows one election timeout for the entries in flight, the final entries and the transfer request.
 	patience := r.host.cfg.RoundTrip.Extend(r.host.cfg.Timing.Heartbeat, 4)
 	r.reload(func(rc *raft.ReloadableConfig) { rc.ElectionTimeout = max(rc.HeartbeatTimeout, patience) })
 	_ = r.raft.LeadershipTransferToServer(s.ID, s.Address)
-	// The future may never answer if raft stops meanwhile; leadership tells as
-	// well. raft itself gives up after an election timeout.
+	// The future may never complete if raft stops meanwhile, so watch leadership instead. Raft itself gives up after
+	// an election timeout.
 	limit := time.NewTimer(2*patience + 100*time.Millisecond)
 	defer limit.Stop()
 	for {
@@ -494,21 +500,21 @@ func (r *replica) TransferLeadership(ctx context.Context, to placement.NodeID) e
 	}
 }
 
-// mayRest says whether the replications may rest while the group is idle. After an offer of
-// leadership they go on for the rest of the term: the next offer waits for their messages.
+// mayQuiesce reports whether replication may quiesce while the group is idle. After a transfer attempt it stays
+// active for the rest of the term, because the next attempt requires completed appends.
 func (r *replica) mayRest() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.offers) == 0
 }
 
-// mayLead says whether a member votes and follows.
+// mayLead reports whether a member is a voter and is caught up.
 func (r *replica) mayLead(n placement.NodeID) bool {
 	s, err := r.member(n)
 	return err == nil && s.Suffrage == raft.Voter && r.follows(s.ID)
 }
 
-// bestFollower is the member that is closest behind and may lead.
+// bestFollower returns the follower with the longest log among those that may lead, or "" if there is none.
 func (r *replica) bestFollower() placement.NodeID {
 	var best placement.NodeID
 	var at uint64
@@ -533,17 +539,17 @@ func (r *replica) member(n placement.NodeID) (raft.Server, error) {
 	return raft.Server{}, fmt.Errorf("shardgroup: %s is not a member of %s", n, r.id)
 }
 
-// servers is the latest configuration.
+// servers returns the latest configuration, which may be uncommitted.
 func (r *replica) servers() []raft.Server {
 	return r.raft.GetConfiguration().Configuration().Servers
 }
 
-// voters are the members of the latest configuration that have a vote.
+// voters returns the voters of the latest configuration.
 func (r *replica) voters() []raft.Server {
 	return slices.DeleteFunc(slices.Clone(r.servers()), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
 }
 
-// halt stops this replica for good while the node goes on.
+// halt stops this replica permanently. The node continues.
 func (r *replica) halt(err error) {
 	h := &HaltError{Group: r.id, Err: err}
 	if !r.halted.CompareAndSwap(nil, h) {
@@ -560,21 +566,19 @@ func (r *replica) halt(err error) {
 	})
 }
 
-// shutdown stops raft and joins everything. Only the first call works; the
-// others wait for it.
+// shutdown stops raft and joins all goroutines. Later calls wait for the first one.
 func (r *replica) shutdown() {
 	r.stopped.Do(func() {
 		close(r.stop)
 		r.wakeReady()
 		r.closeConfirmations()
 		r.onStop()
-		// Entries that raft has in hand get their outcome while it still runs.
+		// Let the entries in flight complete while raft still runs.
 		landed := func() bool { return r.flying.Load() == 0 }
 		await(500*time.Millisecond, landed)
 		r.trans.Shut()
-		// Now nothing can be committed that is not yet. What was committed is
-		// on its way through the machine's queue, whose futures would be lost
-		// by a shutdown.
+		// No further entry can commit now. Committed entries may still be in raft's apply queue, and a shutdown would
+		// lose their futures.
 		await(time.Second, func() bool { return landed() || r.applied.load() >= r.raft.AppliedIndex() })
 		_ = r.raft.Shutdown().Error() // joins raft; it has no error
 		_ = r.trans.Close()           // never fails
@@ -585,7 +589,7 @@ func (r *replica) shutdown() {
 	r.bg.Wait()
 }
 
-// await polls until something is so, or for at most d.
+// await polls until a condition holds, for at most d.
 func await(d time.Duration, so func() bool) {
 	limit := time.NewTimer(d)
 	defer limit.Stop()
@@ -600,14 +604,14 @@ func await(d time.Duration, so func() bool) {
 	}
 }
 
-// watermark is an index that only rises, and those who wait for it.
+// watermark is a monotonically increasing index that callers can wait for.
 type watermark struct {
 	v atomic.Uint64
 	n atomic.Int32 // len(wait), to be read without mu
 
 	mu   sync.Mutex
 	wait []waitFor // guarded by mu; few
-	over bool      // guarded by mu; it rises no more
+	over bool      // guarded by mu; the index no longer advances
 }
 
 type waitFor struct {
@@ -617,7 +621,7 @@ type waitFor struct {
 
 func (w *watermark) load() uint64 { return w.v.Load() }
 
-// advance raises the mark; one goroutine at a time calls it.
+// advance raises the index. Calls must not be concurrent.
 func (w *watermark) advance(to uint64) {
 	if to <= w.v.Load() {
 		return
@@ -641,8 +645,8 @@ func (w *watermark) advance(to uint64) {
 	w.n.Store(int32(len(kept)))
 }
 
-// when calls then, which must not block, once: when the mark is at index, now
-// or from advance, or with false when it will never be.
+// when calls then exactly once: with true when the watermark reaches index, or with false if it is closed first. The
+// call may happen at once or from advance, and must not block.
 func (w *watermark) when(index uint64, then func(reached bool)) {
 	if w.v.Load() >= index {
 		then(true)
@@ -651,8 +655,7 @@ func (w *watermark) when(index uint64, then func(reached bool)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.n.Add(1)
-	// advance stores first and looks at n after, so either it sees this waiter
-	// or this sees its mark.
+	// advance stores v before it loads n. So either advance sees this waiter, or this check sees the new value.
 	if reached := w.v.Load() >= index; reached || w.over {
 		w.n.Add(-1)
 		then(reached)
@@ -661,7 +664,7 @@ func (w *watermark) when(index uint64, then func(reached bool)) {
 	w.wait = append(w.wait, waitFor{index, then})
 }
 
-// close says that the mark rises no more.
+// close fails all current and future waiters whose index has not been reached.
 func (w *watermark) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

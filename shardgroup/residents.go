@@ -16,8 +16,8 @@ func (g *Group) reviseResidents() {
 	}
 }
 
-// reviseOnce does one step, and reports whether more may follow. The groups of a node take turns, and rest
-// as long as they have worked. So together they use at most half a processor.
+// reviseOnce runs one step, and reports whether more may follow. The groups of a node take turns, and each pauses as
+// long as it worked. So together they use at most half a CPU.
 func (g *Group) reviseOnce() (more bool) {
 	select {
 	case g.host.revising <- struct{}{}:

@@ -9,14 +9,14 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Resolved says how far a group's state is final: a replica that has applied the log
-// entry Index has everything that was or will be committed at or below Time.
+// Resolved is a resolved timestamp. A replica that has applied the log entry Index has every write that was or will
+// be committed at or below Time.
 type Resolved struct {
 	Time  hlc.Timestamp
 	Index uint64
 }
 
-// ResolvedNow is the latest such pair. Only the leader knows it.
+// ResolvedNow returns the latest resolved timestamp. It works only on the leader.
 func (g *Group) ResolvedNow(ctx context.Context) (Resolved, error) {
 	r := Resolved{Time: g.host.cfg.Clock.Now()}
 	if err := g.readAt(ctx, r.Time, nil); err != nil {
@@ -28,19 +28,19 @@ func (g *Group) ResolvedNow(ctx context.Context) (Resolved, error) {
 			r.Time = h.At - 1
 		}
 	}
-	// The outcome of one that is no holder any more is in an entry up to here.
+	// The outcome of every transaction that is no longer prepared is in an entry at or below this index.
 	r.Index = g.raft.CommitIndex()
 	return r, nil
 }
 
-// resolvedHere is what this replica has heard from its leader.
+// resolvedTracker holds the resolved timestamps that this replica has received from the leader.
 type resolvedHere struct {
 	mu     sync.Mutex
-	known  Resolved // applied here; guarded by mu
-	coming Resolved // perhaps not yet; guarded by mu
+	known  Resolved // its index is applied here; guarded by mu
+	coming Resolved // its index may not be applied yet; guarded by mu
 }
 
-// Resolved is the timestamp up to which SnapshotHere serves.
+// Resolved returns the highest timestamp that LocalSnapshot can serve.
 func (g *Group) Resolved() hlc.Timestamp {
 	r := &g.resolved
 	r.mu.Lock()
@@ -51,25 +51,25 @@ func (g *Group) Resolved() hlc.Timestamp {
 	return r.known.Time
 }
 
-// NoteResolved keeps what the leader said, for Resolved.
+// NoteResolved records a resolved timestamp from the leader.
 func (g *Group) NoteResolved(said Resolved) {
 	g.Resolved()
 	r := &g.resolved
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.coming.Time <= r.known.Time { // else one is on its way, and would never come
+	if r.coming.Time <= r.known.Time { // otherwise a lagging replica would never reach the pending index
 		r.coming = said
 	}
 }
 
-// SnapshotHere reads this replica as of a timestamp, whoever leads. False: it may lack
-// something of then.
+// LocalSnapshot reads this replica at a timestamp without contacting the leader. It returns false if the replica may
+// lack a write at or below that timestamp.
 func (g *Group) SnapshotHere(at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, bool) {
 	if at == 0 || at > g.Resolved() || g.check() != nil {
 		return nil, false
 	}
 	applied := g.machine.Applied()
-	// A partition that has come since the leader was asked brings its prepared transactions.
+	// A partition that arrived after the leader computed the timestamp may have brought older prepared transactions.
 	if !g.machine.Settled(at, &f) && !mutant.On(mutant.ComesResolved) {
 		return nil, false
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Barrier has a position in the logs of some groups.
+// Barrier holds a log position for each of several groups.
 type Barrier []GroupIndex
 
 // GroupIndex is an entry of a group's log.
@@ -24,7 +24,7 @@ type GroupIndex struct {
 	Index uint64
 }
 
-// Index is the position of a group; 0 if it has none.
+// Index returns the position of a group, or 0 if it has none.
 func (b Barrier) Index(g placement.GroupID) (index uint64) {
 	for _, at := range b {
 		if at.Group == g {
@@ -84,9 +84,9 @@ func (h *Host) AwaitBarrier(ctx context.Context, b Barrier) error {
 	return nil
 }
 
-// Rewrite replaces every file that can hold user data, while the node serves. The new files are under the
-// active data key. They have no log entry from before the barrier, which may be nil, and no row that such
-// an entry has deleted. One call may run at a time.
+// Rewrite replaces every file that can hold user data, while the node serves. The new files are encrypted with the
+// active data key. They contain no log entry from before the barrier, which may be nil, and no row that such an entry
+// deleted. Calls must not be concurrent.
 func (h *Host) Rewrite(ctx context.Context, b Barrier) error {
 	if err := h.checkRewriteSpace(); err != nil {
 		return err
@@ -111,8 +111,8 @@ func (h *Host) Rewrite(ctx context.Context, b Barrier) error {
 	return h.state.Rewrite(ctx, rest)
 }
 
-// checkRewriteSpace requires room for a second copy of the state: a value file has documents from all over
-// the key space, so it is deleted only at the end.
+// checkRewriteSpace requires free space for a second copy of the state. A value file has documents from all over the
+// key space, so it is deleted only at the end.
 func (h *Host) checkRewriteSpace() error {
 	m, err := h.state.Metrics()
 	if err != nil {
@@ -124,7 +124,7 @@ func (h *Host) checkRewriteSpace() error {
 	return nil
 }
 
-// cutLogs removes the shard groups' entries before a barrier.
+// truncateLogs removes the shard groups' entries before a barrier.
 func (h *Host) cutLogs(b Barrier) error {
 	h.trimming <- struct{}{}
 	defer func() { <-h.trimming }()
@@ -168,7 +168,7 @@ func (h *Host) rewritePlacement(keep uint64) error {
 	return store.compact(fs, h.cfg.path("placement", "raft.db"))
 }
 
-// takePlacement keeps the placement group from starting until untake, unless it returns no store. p is nil
+// reservePlacement keeps the placement group from starting until unreserveGroup, unless it returns no store. p is nil
 // if the node has left the group.
 func (h *Host) takePlacement() (p *Placement, store *sealedStore, err error) {
 	h.mu.Lock()

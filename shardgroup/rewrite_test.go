@@ -24,7 +24,7 @@ func filesWith(dir, text string) (names []string) {
 	return names
 }
 
-// The placement group's entries and snapshots are encrypted, leave the free pages when they are cut, and
+// The placement group's entries and snapshots are encrypted, vanish from the free pages when they are truncated, and
 // reach nodes with other keys or none.
 func TestRewritePlacement(t *testing.T) {
 	keys := map[placement.NodeID]*crypt.Keyring{"n1": crypt.NewKeyring(), "n2": crypt.NewKeyring()}
@@ -42,7 +42,7 @@ func TestRewritePlacement(t *testing.T) {
 	for _, id := range c.order {
 		start(id)
 	}
-	// rewrite commits a line, and has the running nodes cut it from their logs.
+	// rewrite commits a line, and has the running nodes truncate it from their logs.
 	rewrite := func(line string, running ...placement.NodeID) {
 		var b Barrier
 		c.wait("a barrier", func() bool {

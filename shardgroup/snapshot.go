@@ -20,26 +20,52 @@ import (
 	"github.com/impossibledb/idb/shardgroup/transport"
 )
 
-// sendHold is how long after sending a snapshot the log is kept from there on,
-// so that the follower finds in it what it needs next.
+// pinAfterSend is how long the log stays pinned after a snapshot was sent, so that the follower can continue from it.
 const sendHold = time.Minute
 
-// snapshotStore is a group's raft.SnapshotStore. It holds one marker and no
-// data: what is on disk is the state engine. See DESIGN.md for the order of
-// steps and the crash argument.
+// snapshotStore implements a group's raft.SnapshotStore.
+//
+// Raft expects a snapshot to be a copy of the state. The state engine's files already are one, so the store holds
+// only a marker (index, term and configuration), and no data.
+//
+// To take a local snapshot and truncate the log (Host.trim):
+//
+//  1. applier.Snapshot records the applied index.
+//  2. Persist flushes the state engine. One flush serves several groups.
+//  3. The sink writes the marker to the node's log, and syncs it.
+//  4. Group.truncate removes entries up to the marker at most.
+//
+// To send a snapshot, Open exports the current state, whose index may be above the marker's. The log is pinned from
+// that index, so that the follower can continue after the transfer.
+//
+// To receive and install a snapshot:
+//
+//  1. The transport streams it into tables (staging), which are synced. Raft learns of it only afterward, so its main
+//     loop is not blocked during the transfer.
+//  2. The sink writes a pendingInstall record, and syncs it.
+//  3. install removes the log up to the snapshot, and also the rest if it conflicts with the snapshot.
+//  4. install ingests the tables, which replaces the group's rows atomically.
+//  5. install replaces the pending record with the marker, in one synced batch.
+//
+// Invariants:
+//
+//   - A marker is written only when the state on disk has reached it, and the log is truncated only up to the marker
+//     or a pending install. So after a crash the log has every entry that the state lacks.
+//   - An install takes effect exactly if step 2 completes. After an earlier crash the next start deletes the tables.
+//     After a later one it repeats steps 3 to 5 before raft starts.
 type snapshotStore struct {
 	g *Group
 
-	marking chan struct{} // of capacity 1; full while the marker is written, which waits for the disk
+	marking chan struct{} // semaphore; held while the marker is written to disk
 
 	mu      sync.Mutex
 	mark    marker          // guarded by mu; index 0: none yet
 	coming  *staging        // guarded by mu; being received; nil: none
-	staged  *staging        // guarded by mu; received in full, raft is being told
+	staged  *staging        // guarded by mu; fully received, being passed to raft
 	pending *pendingInstall // guarded by mu; its record is on disk
-	pins    []*logPin       // guarded by mu; of snapshots that are or were just sent
-	serial  int             // guarded by mu; for names of directories
-	refused int64           // guarded by mu; bytes of the last snapshot if there was no room for it, else 0
+	pins    []*logPin       // guarded by mu; of snapshots being sent or recently sent
+	serial  int             // guarded by mu; makes directory names unique
+	refused int64           // guarded by mu; size of the last snapshot if it did not fit, else 0
 	over    bool            // guarded by mu
 }
 
@@ -48,8 +74,7 @@ var (
 	_ transport.SnapshotReceiver = (*snapshotStore)(nil)
 )
 
-// openSnapshotStore reads the marker and a pending install, and removes what
-// is left of snapshots that did not arrive in full.
+// openSnapshotStore reads the marker and any pending install, and removes the remains of incomplete snapshots.
 func openSnapshotStore(g *Group) (*snapshotStore, error) {
 	mark, err := g.host.markerOf(g.id)
 	if err != nil {
@@ -84,13 +109,13 @@ func (s *snapshotStore) marker() marker {
 	return s.mark
 }
 
-// logPin keeps the log from the end of a snapshot that is being sent.
+// logPin retains the log from the index of a snapshot that is being sent.
 type logPin struct {
 	index uint64
-	until time.Time // zero: it is not sent yet
+	until time.Time // expiry; zero while the snapshot is being sent
 }
 
-// pinned is the index from which on the log should be kept now; 0: none.
+// pinned returns the lowest pinned index, or 0 if there is none.
 func (s *snapshotStore) pinned() (first uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,7 +150,7 @@ func (m *marker) meta(id string, size int64) *raft.SnapshotMeta {
 func (m *marker) markerID() string  { return fmt.Sprintf("marker-%d-%d", m.term, m.index) }
 func (m *marker) installID() string { return fmt.Sprintf("install-%d-%d", m.term, m.index) }
 
-// List answers the marker, if there is one.
+// List returns the marker, if there is one.
 func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	m := s.marker()
 	if m.index == 0 {
@@ -134,14 +159,13 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{m.meta(m.markerID(), 0)}, nil
 }
 
-// Create begins a snapshot: of this replica's own state (the machine's Persist
-// says so), or one that was received.
+// Create starts a snapshot. It becomes a local one if Persist is called with the sink, or a received one if raft
+// copies into the sink.
 func (s *snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	return &snapshotSink{store: s, mark: marker{index: index, term: term, applied: index, conf: conf, confIndex: confIndex}}, nil
 }
 
-// Open opens the machine as it is now, for a follower, or the snapshot that
-// was just received, for Restore.
+// Open exports the current state for a follower, or opens the snapshot that was just received for Restore.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s.mu.Lock()
 	mark, pending := s.mark, s.pending
@@ -155,7 +179,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return s.export(id, mark)
 }
 
-// export pins the machine's state and says which index it has.
+// export pins the current state. The returned metadata has the state's index, term and configuration.
 func (s *snapshotStore) export(id string, at marker) (_ *raft.SnapshotMeta, _ io.ReadCloser, err error) {
 	if h := s.g.halted.Load(); h != nil {
 		return nil, nil, h
@@ -194,21 +218,21 @@ func (s *snapshotStore) export(id string, at marker) (_ *raft.SnapshotMeta, _ io
 	}
 }
 
-// exportReader is an export as raft wants it. It can only be written to
-// something, which is what the transport does.
+// exportReader adapts an fsm.Export to the reader that raft expects. It supports only WriteTo, which is what the
+// transport uses.
 type exportReader struct {
 	store  *snapshotStore
 	export *fsm.Export
 	keep   *logPin
-	sent   bool // all of it was written
+	sent   bool // WriteTo succeeded
 	once   sync.Once
 	err    error
 }
 
 var _ transport.Sized = (*exportReader)(nil)
 
-// Size is the exact number of bytes. It walks over the whole state, which is
-// why the transport asks only when it has reached the follower.
+// Size returns the exact number of bytes. It scans the whole state, so the transport calls it only after it has
+// reached the follower.
 func (r *exportReader) Size() (int64, error) { return r.export.Size() }
 
 func (r *exportReader) Read([]byte) (int, error) {
@@ -222,7 +246,7 @@ func (r *exportReader) WriteTo(w io.Writer) (int64, error) {
 	return n, err
 }
 
-// Close lets go of the pinned state.
+// Close releases the pinned state.
 func (r *exportReader) Close() error {
 	r.once.Do(func() {
 		r.err = r.export.Close()
@@ -236,15 +260,15 @@ func (r *exportReader) Close() error {
 	return r.err
 }
 
-// snapshotSink makes a marker, or a pending install.
+// snapshotSink writes a marker or a pending install.
 type snapshotSink struct {
 	store *snapshotStore
 	mark  marker
-	local bool     // the machine has been flushed up to mark.applied
+	local bool     // the state is flushed up to mark.applied
 	taken *staging // the snapshot that was received
 }
 
-// ID is what raft opens the snapshot by.
+// ID returns the ID by which raft opens the snapshot.
 func (k *snapshotSink) ID() string {
 	if k.taken != nil {
 		return k.mark.installID()
@@ -252,13 +276,13 @@ func (k *snapshotSink) ID() string {
 	return k.mark.markerID()
 }
 
-// Write is not how snapshots arrive.
+// Write always fails. Snapshots arrive through ReceiveSnapshot.
 func (k *snapshotSink) Write([]byte) (int, error) {
 	return 0, errors.New("shardgroup: a snapshot arrives through the transport's receiver")
 }
 
-// ReadFrom takes over the snapshot that the receiver has completed. The bytes
-// were read before raft heard of it; the count is theirs.
+// ReadFrom takes ownership of the staged snapshot. It reads nothing, because the data was received before raft was
+// involved, but it returns the size that raft expects.
 func (k *snapshotSink) ReadFrom(io.Reader) (int64, error) {
 	s := k.store
 	s.mu.Lock()
@@ -272,7 +296,7 @@ func (k *snapshotSink) ReadFrom(io.Reader) (int64, error) {
 	return st.meta.Size, nil
 }
 
-// Close writes the record.
+// Close writes the marker or the pending install.
 func (k *snapshotSink) Close() error {
 	s := k.store
 	switch {
@@ -309,7 +333,7 @@ func (k *snapshotSink) Close() error {
 	}
 }
 
-// Cancel gives the snapshot up.
+// Cancel discards the snapshot.
 func (k *snapshotSink) Cancel() error {
 	if k.taken != nil {
 		return k.taken.imported.Remove()
@@ -324,12 +348,12 @@ type staging struct {
 	dir      string
 	importer *fsm.Importer
 	imported *fsm.Imported // after Finish
-	taken    bool          // guarded by store.mu; a sink has it
+	taken    bool          // guarded by store.mu; a sink owns it
 	begun    time.Time
 	got      atomic.Int64 // bytes received
 }
 
-// Ready says whether there is room now for the snapshot for which there was none.
+// Ready returns an error if the replica is stopping, or if the last rejected snapshot would still not fit.
 func (s *snapshotStore) Ready() error {
 	if err := s.g.check(); err != nil {
 		return err
@@ -343,14 +367,13 @@ func (s *snapshotStore) Ready() error {
 	return s.fits(size)
 }
 
-// fits refuses a snapshot that would fill the disk. The leaders send those of all groups at
-// once, and what each replaces is there until it is installed. So the others count too, with
-// what they have still to receive.
+// fits rejects a snapshot that would fill the disk. Snapshots of all groups may arrive at once, and the data that
+// each replaces stays until it is installed. So the bytes that other groups still expect count too.
 func (s *snapshotStore) fits(size int64) error {
 	h := s.g.host
 	free, err := h.cfg.FreeSpace()
 	if err != nil {
-		return nil // not known
+		return nil // free space is unknown
 	}
 	others := uint64(0)
 	for _, g := range h.Groups() {
@@ -359,14 +382,14 @@ func (s *snapshotStore) fits(size int64) error {
 			others += b.Expected - b.Received
 		}
 	}
-	// At a quarter of the reserve it would be given up (staging.Write).
+	// Keep half of the reserve, because staging.Write aborts the transfer at a quarter.
 	if free < uint64(size)+others+h.cfg.DiskReserve/2 {
 		return fmt.Errorf("shardgroup: snapshot of %s has %d bytes, the disk has %d left, and %d are for other groups' snapshots: %w", s.g.id, size, free, others, ErrDiskFull)
 	}
 	return nil
 }
 
-// ReceiveSnapshot begins to take a snapshot into tables.
+// ReceiveSnapshot starts receiving a snapshot into tables.
 func (s *snapshotStore) ReceiveSnapshot(meta *raft.InstallSnapshotRequest) (transport.Staging, error) {
 	if err := s.g.check(); err != nil {
 		return nil, err
@@ -404,14 +427,14 @@ func (s *snapshotStore) ReceiveSnapshot(meta *raft.InstallSnapshotRequest) (tran
 
 func (st *staging) Write(p []byte) (int, error) {
 	if st.store.g.host.critical.Load() {
-		return 0, errCritical // the last space is for the log and the state
+		return 0, errCritical // the remaining space is for the log and the state
 	}
 	n, err := st.importer.Write(p)
 	st.got.Add(int64(n))
 	return n, err
 }
 
-// rebuild says how much of a snapshot has been received.
+// rebuild returns the progress of the snapshot that is being received.
 func (s *snapshotStore) rebuild() (b api.Rebuild) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -475,11 +498,11 @@ func (s *snapshotStore) finishPending() error {
 	return err
 }
 
-// errLogConflict ends the process once: at the next start the log is empty
-// and the snapshot stands alone.
+// errLogConflict makes the process exit once. At the next start the log is empty, and the replica continues from the
+// snapshot.
 var errLogConflict = errors.New("the log went on after the snapshot with other entries and was discarded; starting again resolves it")
 
-// install carries the pending snapshot out. Every step may be repeated.
+// install installs the pending snapshot. Every step is idempotent.
 func (s *snapshotStore) install() (marker, error) {
 	s.mu.Lock()
 	pending := s.pending

@@ -12,8 +12,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// The leaders send the snapshots of all groups at once. A node takes as many as its disk has room
-// for together, and ends one before it has filled the disk.
+// The leaders send the snapshots of all groups at once. A node accepts as many as fit on its disk together, and
+// aborts one before it fills the disk.
 func TestSnapshotsShareTheDisk(t *testing.T) {
 	const reserve = 100 << 20
 	var free atomic.Uint64
@@ -47,8 +47,8 @@ func TestSnapshotsShareTheDisk(t *testing.T) {
 	}
 }
 
-// A snapshot whose flush took long ends after a newer one, which has cut the log. The marker stays
-// where the log begins.
+// A snapshot with a slow flush ends after a newer one, which has truncated the log. The marker stays where the log
+// begins.
 func TestSnapshotOvertaken(t *testing.T) {
 	c := newCluster(t, 1, 1, nil)
 	c.must(1, own())

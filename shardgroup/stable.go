@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// StableStore keeps terms and votes, all groups of a node in one.
+// StableStore keeps the terms and votes of all groups of a node.
 type StableStore interface {
 	raft.StableStore
 	io.Closer
@@ -34,7 +34,7 @@ func openBolt(path string) (*raftboltdb.BoltStore, error) {
 	s, err := raftboltdb.New(raftboltdb.Options{
 		Path: path,
 		BoltOptions: &bbolt.Options{
-			Timeout:        2 * time.Second, // another process holds the file
+			Timeout:        2 * time.Second, // in case another process has locked the file
 			NoFreelistSync: true,
 			FreelistType:   bbolt.FreelistMapType,
 		},
@@ -48,14 +48,13 @@ func openBolt(path string) (*raftboltdb.BoltStore, error) {
 	return s, nil
 }
 
-// errNotFound is what raft expects for a key that was never set: it compares
-// the text.
+// errNotFound is the error that raft expects for a missing key. Raft compares the error text.
 var errNotFound = errors.New("not found")
 
-// keyTerm is where raft keeps the term that the node knows.
+// keyTerm is the key under which raft stores the current term.
 var keyTerm = []byte("CurrentTerm")
 
-// currentTerm is that term; 0: none yet.
+// currentTerm returns the stored term, or 0 if there is none.
 func currentTerm(s raft.StableStore) (uint64, error) {
 	term, err := s.GetUint64(keyTerm)
 	if err != nil && err.Error() == errNotFound.Error() {
@@ -66,16 +65,15 @@ func currentTerm(s raft.StableStore) (uint64, error) {
 
 // groupStable is one group's part of the node's StableStore.
 //
-// raft panics when it cannot save a term, and goes on when it cannot save a
-// vote. Neither may happen on a broken disk: fatal cuts the node off first,
-// and stop ends the goroutine that asked.
+// Raft panics when it cannot save a term, and continues when it cannot save a vote. Neither is acceptable on a failed
+// disk. So fatal first isolates the node, and stop then exits the calling goroutine.
 type groupStable struct {
 	store  raft.StableStore
 	spare  *files.Spare
 	prefix string
 	fatal  func(error)
 	stop   func()
-	busy   busy // the write that runs now
+	busy   busy // the write in progress
 }
 
 func newGroupStable(s raft.StableStore, spare *files.Spare, g placement.GroupID, clock *stopwatch, fatal func(error), stop func()) *groupStable {

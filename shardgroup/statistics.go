@@ -3,16 +3,16 @@ package shardgroup
 import "time"
 
 const (
-	// learnEntries is how many index entries a leader reads at a time for statistics: some
-	// milliseconds' work.
+	// statisticsEntries is how many index entries a leader reads per step for statistics. A step takes a few
+	// milliseconds.
 	learnEntries = 5000
-	// learnRest is how long it rests after that, as a multiple of the time that it took: so
-	// statistics take a tenth of a processor.
+	// statisticsPause is the pause after a step, as a multiple of its duration. It limits statistics to a tenth of a
+	// CPU.
 	learnRest = 9
 )
 
-// learn goes on with the statistics of indexes, if queries ask for any, and answers how long
-// to rest.
+// updateStatistics runs one step of gathering the index statistics that queries have requested. It returns how long
+// to pause.
 func (k *maintenance) learn() time.Duration {
 	begin := time.Now()
 	read, err := k.g.machine.LearnIndexes(learnEntries, true)

@@ -8,36 +8,36 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// Queued is what waits in the group to be proposed.
+// Queued returns the commands and bytes that wait to be proposed.
 func (g *Group) Queued() (commands, bytes int) { return g.writer.queued() }
 
-// LogMetrics are the numbers of the log that all groups share.
+// LogMetrics returns the metrics of the log that all groups share.
 func (h *Host) LogMetrics() seglog.Metrics { return h.logs.Metrics() }
 
-// TxnStats is what transactions did in this group since its replica started
-// here, and what they hold now. What counts belongs to the time as leader.
+// TxnStats holds a replica's transaction gauges, and its counters since it started. The counters advance only while
+// it leads.
 type TxnStats struct {
-	Prepared int           // held now
+	Prepared int           // transactions that are prepared now
 	Oldest   time.Duration // how long the oldest of them has been prepared
 
 	Waiting  int           // commands that wait for locks now
 	Waits    uint64        // waits that have ended
-	WaitTime time.Duration // and how long they took, together
-	Stepped  uint64        // commands that stepped back from an older transaction
+	WaitTime time.Duration // their total duration
+	Stepped  uint64        // commands that yielded to an older transaction
 
-	FrontLocks int    // documents locked up front now
-	Locked     uint64 // and since the start
+	FrontLocks int    // pessimistic locks held now
+	Locked     uint64 // pessimistic locks acquired
 
-	// What was done for transactions that somebody had left behind.
-	Rescued  uint64 // recoveries begun
-	Aborted  uint64 // that home aborted for it
-	Resolved uint64 // Resolves that were confirmed
+	// Recovery of abandoned transactions.
+	Rescued  uint64 // recoveries started
+	Aborted  uint64 // transactions that recovery aborted
+	Resolved uint64 // Resolve commands that were acknowledged
 }
 
-// recoveryCounts are those of TxnStats.
+// recoveryCounts holds the recovery counters of TxnStats.
 type recoveryCounts struct{ rescued, aborted, resolved atomic.Uint64 }
 
-// note counts what a message of a recovery came to.
+// note counts the result of one recovery message.
 func (c *recoveryCounts) note(s txn.Step, a *txn.Answer) {
 	switch {
 	case (s == txn.AbortIfUndecided || s == txn.Reject) && a.State == txn.Aborted && !a.Duplicate:
@@ -47,7 +47,7 @@ func (c *recoveryCounts) note(s txn.Step, a *txn.Answer) {
 	}
 }
 
-// TxnStats reads them.
+// TxnStats returns the group's transaction statistics.
 func (g *Group) TxnStats() TxnStats {
 	s := TxnStats{
 		Stepped: g.locks.stepped.Load(), Waits: g.locks.waited[0].Load(),

@@ -12,37 +12,36 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// ErrNoSurvey: this replica has passed the mark and has no findings: it was
-// sent a snapshot beyond it, was started again since, or had too much to do.
-// Another mark may fare better.
+// ErrNoCheckResult: this replica has passed the check's entry but has no result. It installed a later snapshot,
+// restarted, or dropped the check under load. A new check may succeed.
 var ErrNoSurvey = errors.New("shardgroup: the replica has no findings of that mark")
 
 const (
-	// surveysWaiting is how many surveys a node keeps waiting. Each pins what
-	// the engine had at its mark, so there are few, and the oldest gives way: a
-	// replica that catches up meets marks that nobody asks about any more.
+	// maxQueuedChecks is how many checks may be queued on a node. Each pins the engine's state at its entry, so the
+	// limit is low. The oldest is dropped first, because a replica that is catching up applies checks that no
+	// coordinator waits for anymore.
 	surveysWaiting = 4
-	// findingsKept is how many findings are kept for their coordinators.
+	// maxCheckResults is how many results are kept for their coordinators.
 	findingsKept = 32
-	// surveyRate is how many KiB a second are read unless the mark says.
+	// defaultCheckRate is the read rate in KiB per second, unless the check sets one.
 	surveyRate = 32 << 10
 )
 
-// surveyUnasked is how long a survey goes on that nobody asks for, because of what it pins. One that is
-// asked for takes its time: all entries of a group's indexes are one survey, and there may be any number.
+// checkIdleTimeout is how long a check continues without a request for its result, because it pins state. A check
+// that is polled has no time limit: one check covers all entries of a group's indexes, which may be any number.
 var surveyUnasked = 15 * time.Second
 
-// surveyor runs the surveys of all groups of this node, one at a time and
-// paced, so that comparing replicas leaves the node to its clients.
+// consistencyChecker runs the consistency checks of all groups of this node. It runs one at a time and rate-limits
+// it, to protect client traffic.
 type surveyor struct {
 	h    *Host
 	wake chan struct{}
 
 	mu      sync.Mutex
 	waiting []*survey              // guarded by mu; oldest first
-	known   map[surveyName]*survey // guarded by mu; waiting, running and done
-	order   []surveyName           // guarded by mu; of known, oldest first
-	news    chan struct{}          // guarded by mu; closed when known grows
+	known   map[surveyName]*survey // guarded by mu; queued, running and finished
+	order   []surveyName           // guarded by mu; the keys of known, oldest first
+	news    chan struct{}          // guarded by mu; closed and replaced when a check is added
 	closed  bool                   // guarded by mu
 }
 
@@ -51,14 +50,14 @@ type surveyName struct {
 	id    [16]byte
 }
 
-// survey is one mark that was applied here.
+// consistencyCheck is one check whose log entry was applied here.
 type survey struct {
 	name   surveyName
 	index  uint64
-	pinned *fsm.Survey               // nil once it is run or given up
-	asked  atomic.Pointer[time.Time] // when somebody last asked for the findings, or it was applied
+	pinned *fsm.Survey               // nil once the check has run or was dropped
+	asked  atomic.Pointer[time.Time] // last request for the result; at first, the time of apply
 
-	done     chan struct{} // closed when findings or err are set
+	done     chan struct{} // closed when result or err is set
 	findings *fsm.Findings
 	err      error
 }
@@ -67,14 +66,14 @@ func newSurveyor(h *Host) *surveyor {
 	return &surveyor{h: h, wake: make(chan struct{}, 1), known: map[surveyName]*survey{}, news: make(chan struct{})}
 }
 
-// applied is the machine's OnMark, called from Apply.
+// applied queues a check. The state machine calls it when it applies the check's entry.
 func (s *surveyor) applied(g placement.GroupID, index uint64, k fsm.Mark, pin func() (*fsm.Survey, error)) {
 	v := &survey{name: surveyName{g, k.ID}, index: index, done: make(chan struct{})}
 	v.ask()
 	v.pinned, v.err = pin()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || s.known[v.name] != nil { // a retry may log a mark twice
+	if s.closed || s.known[v.name] != nil { // a retry may log the same check twice
 		v.end(nil, ErrStopped)
 		return
 	}
@@ -100,7 +99,7 @@ func (s *surveyor) applied(g placement.GroupID, index uint64, k fsm.Mark, pin fu
 	}
 }
 
-// forgetLocked drops the oldest findings.
+// evictLocked drops the oldest finished check.
 func (s *surveyor) forgetLocked() {
 	for i, name := range s.order {
 		select {
@@ -108,13 +107,12 @@ func (s *surveyor) forgetLocked() {
 			delete(s.known, name)
 			s.order = append(s.order[:i], s.order[i+1:]...)
 			return
-		default: // it waits or runs
+		default: // queued or running
 		}
 	}
 }
 
-// end closes what was pinned and publishes the result. Whoever calls it has
-// taken the survey from the queue.
+// end releases the pinned state and publishes the result. The check must not be in the queue.
 func (v *survey) end(f *fsm.Findings, err error) {
 	if v.pinned != nil {
 		err = errors.Join(err, v.pinned.Close())
@@ -127,7 +125,7 @@ func (v *survey) end(f *fsm.Findings, err error) {
 	close(v.done)
 }
 
-// run is the goroutine that does the work.
+// run executes the queued checks until the host stops.
 func (s *surveyor) run() {
 	for {
 		select {
@@ -169,15 +167,14 @@ func (s *surveyor) work(v *survey) (*fsm.Findings, error) {
 	})
 }
 
-// ask notes that somebody asks for the findings.
+// notePoll records a request for the result.
 func (v *survey) ask() {
 	now := time.Now()
 	v.asked.Store(&now)
 }
 
-// Mark has every replica of the group keep its rows as they are at one entry
-// and add them up. It is for the leader, and answers the entry's index; the
-// findings of each replica come from its Findings.
+// BeginCheck starts a consistency check: every replica pins its rows at one log entry and computes their checksums.
+// It works only on the leader, and returns the entry's index. CheckResult returns each replica's result.
 func (g *Group) Mark(ctx context.Context, k fsm.Mark) (index uint64, err error) {
 	if _, err := g.proposeOwn(ctx, fsm.Command{Mark: &k}); err != nil {
 		return 0, err
@@ -192,8 +189,8 @@ func (g *Group) Mark(ctx context.Context, k fsm.Mark) (index uint64, err error) 
 	return v.index, nil
 }
 
-// Findings waits until this replica has applied the mark at index and added
-// its rows up. It fails with ErrNoSurvey if it passed the mark without.
+// CheckResult waits until this replica has applied the entry at index and finished its check. It fails with
+// ErrNoCheckResult if the replica passed the entry without running the check.
 func (g *Group) Findings(ctx context.Context, id [16]byte, index uint64) (*fsm.Findings, error) {
 	s, name := g.host.surveys, surveyName{g.id, id}
 	reached := make(chan struct{})
@@ -204,7 +201,7 @@ func (g *Group) Findings(ctx context.Context, id [16]byte, index uint64) (*fsm.F
 		s.mu.Unlock()
 		switch {
 		case v != nil && v.index != index:
-			// A retry logged the mark twice, and a restart or a snapshot skipped one of them at some replica.
+			// A retry logged the check twice, and a restart or a snapshot made some replica skip one of the entries.
 			return nil, ErrNoSurvey
 		case v != nil:
 			v.ask()
@@ -217,7 +214,7 @@ func (g *Group) Findings(ctx context.Context, id [16]byte, index uint64) (*fsm.F
 				return nil, g.stopError()
 			}
 		case g.applied.load() >= index:
-			// The mark's survey is known before the index is told.
+			// A check is registered before the applied index advances, so a second lookup is conclusive.
 			s.mu.Lock()
 			v = s.known[name]
 			s.mu.Unlock()

@@ -17,7 +17,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// mark has the leader log one, again while leadership moves.
+// mark has the leader begin a check, and retries across leader changes.
 func (c *cluster) mark(g placement.GroupID, k fsm.Mark) (id [16]byte, index uint64) {
 	c.t.Helper()
 	c.wait("a mark", func() bool {
@@ -31,8 +31,7 @@ func (c *cluster) mark(g placement.GroupID, k fsm.Mark) (id [16]byte, index uint
 	return k.ID, index
 }
 
-// Replicas that are written to all the time find the same at every mark, also
-// while one of them is away and comes back.
+// Replicas under constant writes get the same result in every check, even while one of them stops and restarts.
 func TestMarksUnderLoad(t *testing.T) {
 	check := noLeaks(t)
 	c := seeded(t, 3, 2, func(_ placement.NodeID, cfg *Config) { cfg.SnapshotBytes, cfg.TrailingEntries = 64<<10, 64 })
@@ -102,8 +101,7 @@ func TestMarksUnderLoad(t *testing.T) {
 	check()
 }
 
-// A mark that a replica does not remember is refused as that; one that it has
-// not reached is waited for.
+// A check that a replica has passed without a result fails. One that it has not reached yet is waited for.
 func TestFindingsOfPassedMarks(t *testing.T) {
 	c := seeded(t, 3, 1, nil)
 	id, index := c.mark(1, fsm.Mark{State: true})
@@ -119,7 +117,7 @@ func TestFindingsOfPassedMarks(t *testing.T) {
 			t.Errorf("%s: %v", n, err)
 		}
 	}
-	// In its next life a node replays the mark, and nobody waits for it.
+	// After a restart a node replays the check's entry, which has no waiter.
 	n := c.restart(c.stop("n3"))
 	c.equal(1)
 	g, _ := n.host.Group(1)
@@ -161,7 +159,7 @@ func TestMarkShowsDifference(t *testing.T) {
 	}
 }
 
-// A survey that is asked for takes as long as there is to read. One that nobody asks for ends.
+// A check that is polled has no time limit. One that is not polled ends.
 func TestLongSurvey(t *testing.T) {
 	usual := surveyUnasked
 	t.Cleanup(func() { surveyUnasked = usual }) // when the cluster is closed
@@ -191,7 +189,7 @@ func TestLongSurvey(t *testing.T) {
 	}
 }
 
-// A mark is logged twice if its first response is lost. Findings of one entry are not given for the other.
+// A check is logged twice if its first response is lost. The result for one entry is not returned for the other.
 func TestMarkLoggedTwice(t *testing.T) {
 	c := seeded(t, 1, 1, func(placement.NodeID, *Config) {})
 	id, first := c.mark(1, fsm.Mark{State: true})

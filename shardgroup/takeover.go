@@ -14,24 +14,26 @@ import (
 	"github.com/impossibledb/idb/shardgroup/seglog"
 )
 
-// When most replicas of a group are lost for ever, nobody can change its members any
-// more: that takes a majority. An operator may then have one replica take the group
-// over, and go on as its only member.
+// A membership change needs a quorum, so a group that has permanently lost a majority of its replicas cannot recover
+// by itself. An operator can then force one replica to take the group over as its only member:
 //
-//  1. While the node is stopped, a record under keyTakeOver says so, for all groups in
-//     one synced batch (Stopped.TakeOver).
-//  2. When the group starts, a configuration with this one member is added to the end
-//     of its log, in a term of its own, and the record is deleted (takeOver).
+//  1. While the node is stopped, Stopped.TakeOver writes a keyTakeOver record for each group, all in one synced
+//     batch.
+//  2. When the group starts, replica.takeOver raises the term and appends a configuration entry with only this
+//     member.
+//  3. It deletes the record.
 //
-// A crash between the two steps of 2 adds a second such entry. hashicorp/raft has
-// RecoverCluster for this. It wants the whole state as a snapshot, which this node's
-// stores do not have (snapshot.go).
+// The new configuration commits every entry in this replica's log, including uncommitted ones. Entries that only the
+// lost replicas had are gone.
+//
+// A crash between steps 2 and 3 appends a second, equal configuration. hashicorp/raft offers RecoverCluster for this
+// purpose, but it needs the whole state as a snapshot, which this node's stores do not keep (snapshot.go).
 
-// Stopped is a node that does not run: its stores, for who looks at them.
+// Stopped gives offline access to the stores of a node that is not running.
 type Stopped struct{ h *Host }
 
-// OpenStopped opens the stores of a node. Of the configuration it needs what is about
-// files. Close releases them.
+// OpenStopped opens the stores of a node. It needs only the fields of cfg that concern files. Close releases the
+// stores.
 func OpenStopped(cfg Config) (*Stopped, error) {
 	h := newHost(cfg.withDefaults())
 	if err := h.openStores(); err != nil {
@@ -47,24 +49,22 @@ func (s *Stopped) Close() error {
 	return s.h.closeStores()
 }
 
-// Remains is what a node has of a group.
+// ReplicaInfo describes a stopped node's replica of a group.
 type Remains struct {
 	Group placement.GroupID
-	// Index and Term are those of the last log entry; Written is when its leader made
-	// it. If a snapshot has replaced that entry, Written is the group's clock after it.
-	// Zero: it is not known.
+	// Index and Term are those of the last log entry, and Written is when its leader appended it. If a snapshot has
+	// replaced that entry, Written is the group clock after it. Written is zero if it is not known.
 	Index, Term uint64
 	Written     time.Time
 	// Members is the newest configuration that the replica has.
 	Members []placement.Server
-	// Whole: the replica has had all that its group had acknowledged at one time.
+	// Complete reports that, at some time, the replica had every entry that its group had acknowledged.
 	Whole bool
-	// Prepared are the transactions that wait for their outcome, as far as the state is
-	// applied.
+	// Prepared counts the prepared transactions in the applied state.
 	Prepared int
 }
 
-// Remains lists the node's replicas, that of the placement group included.
+// Replicas lists the node's replicas, including that of the placement group.
 func (s *Stopped) Remains() ([]Remains, error) {
 	h := s.h
 	var all []Remains
@@ -93,7 +93,7 @@ func (s *Stopped) Remains() ([]Remains, error) {
 			return nil, err
 		}
 		if spec.phase == phaseClearing || spec.phase == phaseGoing {
-			continue // nothing of it is kept
+			continue // the replica is being deleted
 		}
 		end, err := h.markerOf(id)
 		if err != nil {
@@ -104,7 +104,7 @@ func (s *Stopped) Remains() ([]Remains, error) {
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", id, err)
 			}
-			end = p.marker // it is installed at the start
+			end = p.marker // the next start installs it
 		}
 		r, err := remainsOf(id, openLogStore(h.logs, id, h.clock, h.fatal, func() {}), end)
 		if err != nil {
@@ -128,8 +128,8 @@ func (s *Stopped) Remains() ([]Remains, error) {
 	return all, nil
 }
 
-// remainsOf reads the end of a log. end is that of the newest snapshot. The log may end
-// with the same entry, or earlier.
+// readReplicaInfo reads the last entry and the newest configuration of a log. end describes the newest snapshot. The
+// log may end at the same entry, or earlier.
 func remainsOf(id placement.GroupID, logs raft.LogStore, end marker) (Remains, error) {
 	r := Remains{Group: id, Index: end.index, Term: end.term}
 	last, err := logs.LastIndex()
@@ -141,7 +141,7 @@ func remainsOf(id placement.GroupID, logs raft.LogStore, end marker) (Remains, e
 		if err := logs.GetLog(last, &l); err != nil {
 			return r, fmt.Errorf("shardgroup: entry %d of %s: %w", last, id, err)
 		}
-		if last > end.index || l.Term == end.term { // else the snapshot is about to replace it
+		if last > end.index || l.Term == end.term { // otherwise the snapshot is about to replace it
 			r.Index, r.Term, r.Written = l.Index, l.Term, l.AppendedAt
 		}
 	}
@@ -163,9 +163,8 @@ func remainsOf(id placement.GroupID, logs raft.LogStore, end marker) (Remains, e
 	return r, nil
 }
 
-// TakeOver has this node's replicas be the only members of their groups from the next
-// start on. The node then reports the recovery to the placement group. It is durable
-// when the call returns.
+// TakeOver makes this node's replicas the only members of their groups from the next start on. The node then reports
+// the recovery to the placement group. The change is durable when TakeOver returns.
 func (s *Stopped) TakeOver(groups []placement.GroupID, why *placement.Recovery) error {
 	changes := []seglog.Change{{Key: groupKey(keyRecovery, 0), Value: placement.Command{Recover: why}.Encode()}}
 	for _, id := range groups {
@@ -177,7 +176,7 @@ func (s *Stopped) TakeOver(groups []placement.GroupID, why *placement.Recovery) 
 		if err != nil {
 			return err
 		}
-		if spec.phase != phaseWhole { // there is nothing more complete any more
+		if spec.phase != phaseWhole { // no better replica is left
 			spec.phase = phaseWhole
 			changes = append(changes, seglog.Change{Key: groupKey(keyGroup, id), Value: encodeGroup(spec)})
 		}
@@ -185,7 +184,7 @@ func (s *Stopped) TakeOver(groups []placement.GroupID, why *placement.Recovery) 
 	return s.h.logs.Update(changes...)
 }
 
-// Recovery is the last one that this node took part in; nil: none.
+// Recovery returns the last recovery that this node took part in, or nil.
 func (h *Host) Recovery() (*placement.Recovery, error) {
 	b := h.logs.Get(groupKey(keyRecovery, 0))
 	if b == nil {
@@ -198,7 +197,7 @@ func (h *Host) Recovery() (*placement.Recovery, error) {
 	return c.Recover, nil
 }
 
-// takeOver makes this server the only member of its group, if an operator has said so.
+// takeOver makes this server the only member of its group, if an operator has requested that.
 func (r *replica) takeOver(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) error {
 	key := groupKey(keyTakeOver, r.id)
 	if r.host.logs.Get(key) == nil {

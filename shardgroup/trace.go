@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/shardgroup/leader"
 )
 
-// spanOf is what a command is proposed for; nil: nobody traces.
+// spanOf returns the span for a proposal, or nil if it is not traced.
 func (g *Group) spanOf(ctx context.Context) *trace.Span {
 	if !g.host.cfg.Trace {
 		return nil
@@ -21,8 +21,8 @@ func (g *Group) spanOf(ctx context.Context) *trace.Span {
 	return trace.Of(ctx)
 }
 
-// traceEntry says of an entry that has ended how long its commands waited for it, and how long it
-// took to replicate and apply.
+// traceEntry records two spans for each traced command of a completed entry: the time in the queue, and the time to
+// replicate and apply.
 func traceEntry(e *leader.Entry, g placement.GroupID, err error) {
 	now := time.Now()
 	for _, p := range e.Proposals {
@@ -38,15 +38,15 @@ func traceEntry(e *leader.Entry, g placement.GroupID, err error) {
 	}
 }
 
-// tracedWrites finds the spans of an entry when the log writes it. Raft has the entry in between, and
-// hands on the same bytes.
+// tracedWrites maps an entry to its spans, so that the log store can trace the write. The entry passes through raft,
+// which preserves the address of its data.
 type tracedWrites struct {
 	n  atomic.Int64
 	mu sync.Mutex
-	of map[*byte][]*trace.Span // guarded by mu; by the first byte of an entry's data
+	of map[*byte][]*trace.Span // guarded by mu; keyed by the address of an entry's data
 }
 
-// watch has the write of an entry traced. forget ends that.
+// watch traces the log write of an entry until forget is called.
 func (t *tracedWrites) watch(data []byte, e *leader.Entry) (forget func()) {
 	var spans []*trace.Span
 	for _, p := range e.Proposals {
@@ -72,8 +72,8 @@ func (t *tracedWrites) watch(data []byte, e *leader.Entry) (forget func()) {
 	}
 }
 
-// begin is called before entries are written. The answer is called when they are on disk; nil: nobody
-// traces them.
+// begin is called before entries are written. It returns a function to call when they are durable, or nil if none of
+// them is traced.
 func (t *tracedWrites) begin(logs []*raft.Log) (synced func()) {
 	if t.n.Load() == 0 {
 		return nil

@@ -8,22 +8,32 @@ import (
 )
 
 const (
-	// trimTick is how often the log is looked at.
+	// trimTick is how often the log's size is checked.
 	trimTick = 200 * time.Millisecond
-	// leastLog is what the log may take however small the state is: below it
-	// flushes would come too often.
+	// minLogBudget is the log's budget even if the state is tiny. A smaller one would cause too many flushes.
 	leastLog = 64 << 20
-	// resendBytes bounds the end of a group's log that is kept in any case: what
-	// a leader may send a follower once more, which then looks for it in its own
-	// log.
+	// resendBytes bounds the suffix of a group's log that is always kept. A leader may resend those entries, and the
+	// follower then looks them up in its own log.
 	resendBytes = 2 << 20
-	// heldTimes is how much more disk than otherwise the log may take for followers.
-	// Each of its files takes a descriptor.
+	// followerBudgetFactor is by what factor the log may exceed its budget for lagging followers. It is bounded
+	// because each segment needs a file descriptor.
 	heldTimes = 8
 )
 
-// trim keeps the log short: groups whose log has grown are flushed, and what
-// all followers that keep up have is cut off. See DESIGN.md, "How much log".
+// trim keeps the node's log within its budget.
+//
+// All groups share the log, and segments are freed oldest first. So one quiet group's old entries can retain disk
+// space, and limits on each group's entry count would not bound it. Raft's own truncation is therefore disabled.
+// Every trimTick, if a group is due for a snapshot or the log is over budget, trimOnce does this:
+//
+//  1. It takes snapshots, with one shared flush, of the groups that are at least halfway to their next one. Over
+//     budget, it includes groups with unflushed entries in the older half of the budget.
+//  2. It truncates every group to the entries in the newest 15/16 of the budget.
+//
+// Invariants: a group is never truncated past its snapshot marker, and keeps the entries that raft may resend. It
+// also keeps the entries that responsive followers need next, unless the log exceeds followerLogBudget.
+//
+// See DESIGN.md, "How much log".
 func (h *Host) trim() {
 	tick := time.NewTicker(trimTick)
 	defer tick.Stop()
@@ -51,8 +61,8 @@ func (h *Host) trimOnce() {
 	}
 	var ripe []*Group
 	for _, g := range groups {
-		// One flush serves all groups, so those that are half way join in; and
-		// what will be in the way must be flushed before it can go.
+		// One flush serves all groups, so include those that are halfway due. Also include those whose old entries
+		// must be flushed before they can be truncated.
 		if g.snapshotDue(2) || crowded && g.pins(room/2) {
 			ripe = append(ripe, g)
 		}
@@ -60,33 +70,32 @@ func (h *Host) trimOnce() {
 	h.takeSnapshots(ripe)
 	tooMuch := used > 2*room && used > h.heldRoom(room)
 	for _, g := range groups {
-		// In small steps: segments that become free one by one are used again,
-		// many at once are deleted, and made anew.
+		// Truncate in small steps. Segments that become free one by one are reused, while many at once are deleted
+		// and must be created again.
 		g.truncate(room-room/16, tooMuch)
 	}
 }
 
-// logRoom is how much disk the log may take now. A follower that is further
-// behind than all the state is large is served sooner by a snapshot.
+// logBudget returns how much disk the log may use now. If a follower lags by more than the size of the state, a
+// snapshot is faster.
 func (h *Host) logRoom() int64 {
 	least := min(leastLog, h.cfg.LogBytes)
 	if h.full.Load() {
 		return least
 	}
 	if h.logs.Used() <= least {
-		return h.cfg.LogBytes // not asked for yet
+		return h.cfg.LogBytes // the log is too small for the state's size to matter
 	}
 	m, err := h.state.Metrics()
 	if err != nil {
-		return h.cfg.LogBytes // being closed
+		return h.cfg.LogBytes // the engine is closing
 	}
 	return min(h.cfg.LogBytes, max(least, 2*int64(m.DiskBytes)))
 }
 
-// heldRoom is how much disk the log may take while followers need it that are sent a
-// snapshot, or catch up. What is cut off before they have it makes the whole state go
-// once more, and under the same load again and again. So the log may get as large as
-// the state, if it leaves as much disk free.
+// followerLogBudget returns how much disk the log may use while followers receive a snapshot or catch up. Truncating
+// entries that they need forces another snapshot, and under the same load that repeats indefinitely. So the log may
+// grow to the size of the state, if as much disk stays free.
 func (h *Host) heldRoom(room int64) int64 {
 	least := 2 * room
 	m, err := h.state.Metrics()
@@ -100,16 +109,14 @@ func (h *Host) heldRoom(room int64) int64 {
 	return max(least, min(heldTimes*room, int64(m.DiskBytes), int64(min(free, math.MaxInt64))))
 }
 
-// snapshotDue says whether the log has grown to 1/part of what triggers a
-// snapshot.
+// snapshotDue reports whether the log has reached 1/part of a snapshot threshold.
 func (g *Group) snapshotDue(part int64) bool {
 	cfg := &g.host.cfg
 	bytes, entries := g.logs.bytes.Load(), g.apply.entriesIn.Load()
 	return g.maySnapshot() && (bytes >= cfg.SnapshotBytes/part || entries >= cfg.SnapshotEntries/uint64(part))
 }
 
-// pins says whether something that is not flushed lies outside the newest bytes
-// of the log.
+// pins reports whether the group has unflushed entries outside the newest bytes of the log.
 func (g *Group) pins(bytes int64) bool {
 	return g.maySnapshot() && g.logs.log.Recent(uint32(g.id), bytes) > g.snaps.marker().index+1
 }
@@ -120,21 +127,21 @@ func (g *Group) maySnapshot() bool {
 
 // sharedFlush is one flush for the snapshots of several groups.
 type sharedFlush struct {
-	missing atomic.Int32  // groups whose state is still to be taken
-	taken   chan struct{} // closed when none is missing
-	done    chan struct{} // closed when it is flushed, and err is set
+	missing atomic.Int32  // groups that have not recorded their applied index yet
+	taken   chan struct{} // closed when missing reaches 0
+	done    chan struct{} // closed when the flush has ended and err is set
 	err     error
 }
 
-// arrive says that a group's state was taken, or will not be.
+// arrive reports that a group has recorded its applied index, or never will.
 func (f *sharedFlush) arrive() {
 	if f.missing.Add(-1) == 0 {
 		close(f.taken)
 	}
 }
 
-// takeSnapshots has raft write markers. The groups' states are taken first, so
-// that one flush has them all.
+// takeSnapshots takes a snapshot of each group. All groups record their applied index first, so that one flush covers
+// them.
 func (h *Host) takeSnapshots(groups []*Group) {
 	if len(groups) == 0 {
 		return
@@ -146,7 +153,7 @@ func (h *Host) takeSnapshots(groups []*Group) {
 		g.shared.Store(f)
 		wg.Go(func() {
 			err := g.raft.Snapshot().Error()
-			if g.shared.CompareAndSwap(f, nil) { // it did not come to Persist
+			if g.shared.CompareAndSwap(f, nil) { // raft did not call Persist
 				f.arrive()
 			}
 			if err != nil && g.check() == nil {
@@ -160,13 +167,12 @@ func (h *Host) takeSnapshots(groups []*Group) {
 	wg.Wait()
 }
 
-// keepAll has raft leave the log alone after a snapshot: it counts entries, and
-// what matters is which segments they are in, over all groups.
+// keepAll disables raft's truncation after a snapshot. Raft counts one group's entries, but disk usage depends on
+// which segments hold the entries of all groups.
 const keepAll = math.MaxUint64
 
-// truncate cuts off what is flushed and is not kept for followers: the last
-// TrailingEntries, as far as they lie in the newest bytes of the log. What a
-// follower needs next stays too, unless there is far too much.
+// truncate removes flushed entries. It keeps the last TrailingEntries for followers, as far as they are within the
+// newest bytes of the log. Unless tooMuch is set, it also keeps the entries that a follower needs next.
 func (g *Group) truncate(bytes int64, tooMuch bool) {
 	last, _ := g.logs.LastIndex()
 	if last == 0 || g.halted.Load() != nil || g.host.dead.Load() {
@@ -182,15 +188,15 @@ func (g *Group) truncate(bytes int64, tooMuch bool) {
 	g.logs.trim(min(keep-1, g.snaps.marker().index))
 }
 
-// awaited is from where on followers need the log: those that are sent a snapshot, and
-// those that answer and are behind. 0: there are none. Who is away is not waited for.
+// neededByFollowers returns the lowest index that a follower needs, or 0 if there is none. It considers followers
+// that receive a snapshot and responsive ones that lag. It ignores unreachable followers.
 func (g *Group) awaited() uint64 {
 	next := g.snaps.pinned()
 	first, _ := g.logs.FirstIndex()
 	for _, s := range g.servers() {
 		p := g.trans.Progress(s.ID)
 		if s.ID == g.self || !g.answers(&p) || p.LastIndex < first {
-			continue // what it needs next is gone already
+			continue // the log is not retained for this member
 		}
 		if next == 0 || p.LastIndex < next {
 			next = p.LastIndex

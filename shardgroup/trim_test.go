@@ -13,9 +13,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// The log of a node stays within its bound, whichever of its groups is written:
-// one that is quiet is flushed and cut too. A follower that was away for longer
-// than the log reaches is served by a snapshot, and keeps the bound as well.
+// A node's log stays within its budget whichever of its groups is written: a quiet group is flushed and truncated
+// too. A follower that has missed more than the log retains gets a snapshot, and keeps the budget as well.
 func TestLogBytes(t *testing.T) {
 	const room = 8 << 20
 	c := seeded(t, 3, 2, func(_ placement.NodeID, cfg *Config) { cfg.LogBytes = room })
@@ -69,7 +68,7 @@ func TestLogBytes(t *testing.T) {
 				t.Errorf("%s: the log of %s is %d to %d, it should begin above %d", id, g, first, last, past)
 			}
 		}
-		// What there is room for is kept for followers that are behind.
+		// Entries within the budget are kept for lagging followers.
 		if kept := c.node(id).host.LogMetrics().LiveBytes; kept < room/2 {
 			t.Errorf("%s keeps only %d bytes of log", id, kept)
 		}
@@ -123,7 +122,7 @@ func TestLogHeldForSnapshot(t *testing.T) {
 	if err := rd.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// What is cut off is freed behind the cut.
+	// Space is freed some time after the truncation.
 	c.wait("the log to take no more than twice its bound", func() bool { h.trimOnce(); return h.logs.Used() <= 2*room })
 }
 
@@ -167,7 +166,7 @@ func TestLogHeldForLargeSnapshot(t *testing.T) {
 	}
 }
 
-// A follower that answers and is behind finds what it needs in the log, also when there is too much.
+// A responsive but lagging follower finds its entries in the log, even when the log is over budget.
 func TestLogHeldForSlowFollower(t *testing.T) {
 	const room = 4 << 20
 	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) {
@@ -193,8 +192,8 @@ func TestLogHeldForSlowFollower(t *testing.T) {
 	c.equal(1)
 }
 
-// Groups whose markers are due are flushed together, whatever is written
-// meanwhile, and one whose state cannot be taken holds up nobody.
+// Groups whose snapshots are due are flushed together, despite concurrent writes. A group whose snapshot fails does
+// not block the others.
 func TestOneFlushForAll(t *testing.T) {
 	const groups = 6
 	c := seeded(t, 1, groups, nil)

@@ -16,18 +16,17 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Resolver reaches the groups that other partitions of a transaction belong to.
+// Resolver sends transaction messages to the groups that own the transaction's other partitions.
 type Resolver interface {
-	// Step has a command applied by the group that owns its partition; the
-	// epoch is the resolver's to fill in. An error is "not known": it may have
-	// been applied.
+	// Step proposes a command in the group that owns its partition. The resolver fills in the epoch. After an error
+	// the outcome is unknown: the command may have been applied.
 	Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error)
-	// Decision asks home what it has decided, as of a moment during the call.
+	// Decision returns the transaction's status at its coordinator partition, as of some point during the call.
 	Decision(ctx context.Context, home placement.PartitionID, id txn.ID) (txn.Answer, error)
 }
 
-// SetResolver gives the host its way to other groups. It may come after groups
-// have started: until then nothing of other groups is resolved.
+// SetResolver sets how the host reaches other groups. It may be called after groups have started. Until then, no
+// transaction is recovered and no intent is resolved for a reader.
 func (h *Host) SetResolver(r Resolver) { h.resolver.Store(&r) }
 
 func (g *Group) resolve() (Resolver, bool) {
@@ -37,17 +36,17 @@ func (g *Group) resolve() (Resolver, bool) {
 	return nil, false
 }
 
-// StepBack says that a command of a transaction was not proposed, because an
-// older one holds what it needs.
+// YieldError reports that a transaction's command was not proposed because an older transaction holds a lock that it
+// needs (wait-die).
 type StepBack struct{ Rival txn.ID }
 
 func (e *StepBack) Error() string { return "shardgroup: an older transaction holds what is needed" }
 
-// ProposeTxn replicates a command of a transaction, after it has waited for the
-// locks that others hold. free says that the transaction holds nothing
-// elsewhere that others could wait for in a circle: then it waits for anybody,
-// else for younger ones only, and steps back from an older one (*StepBack; a
-// Decide is proposed all the same, and refused).
+// ProposeTxn waits for conflicting locks and then replicates a transaction's command.
+//
+// mayAlwaysWait means that the transaction holds no locks elsewhere, so it cannot be part of a deadlock and may wait
+// for any holder. Otherwise it waits only for younger transactions, and yields to an older one with *YieldError. A
+// Decide that must yield is proposed anyway, and the state machine rejects it.
 func (g *Group) ProposeTxn(ctx context.Context, c fsm.Command, born hlc.Timestamp, free bool) (fsm.Result, error) {
 	x := c.Txn
 	if x.Settle != nil {
@@ -61,16 +60,14 @@ func (g *Group) ProposeTxn(ctx context.Context, c fsm.Command, born hlc.Timestam
 	}
 	res, err := g.Propose(ctx, c)
 	if waits && err == nil {
-		// From here on the machine holds what is needed, or nothing is.
+		// The state machine now holds the locks that the transaction still needs, if any.
 		g.locks.commits(x.ID)
 	}
 	return res, err
 }
 
-// StartTxn is ProposeTxn for a caller that waits in no goroutine: done is called
-// once, with what ProposeTxn would answer, on a goroutine that must not wait.
-// False: there is something to wait for before the command can be proposed, or
-// it cannot be now, and nothing was done.
+// StartTxn is the asynchronous form of ProposeTxn. done is called once with the result and must not block. StartTxn
+// returns false, and does nothing, if the command would have to wait or cannot be proposed now.
 func (g *Group) StartTxn(c fsm.Command, done func(fsm.Result, error)) bool {
 	x := c.Txn
 	if x.Settle != nil && g.machine.Staged(x.Partition, x.ID) {
@@ -98,10 +95,10 @@ func (g *Group) StartTxn(c fsm.Command, done func(fsm.Result, error)) bool {
 	return ok
 }
 
-// starting makes a proposal that tells its outcome, if one can be taken now.
+// tryNewProposal creates a proposal without blocking. It returns false if the group cannot accept the command now.
 func (g *Group) starting(c fsm.Command, done func(fsm.Result, error)) (*leader.Proposal, bool) {
-	// Not admit: a term that begins now may wait for this very goroutine, which
-	// tells the outcome of its first entry.
+	// Do not call admit. It waits for a new term to become ready, and this goroutine may be the one that must deliver
+	// the outcome of that term's first entry.
 	if g.ready.Load() == 0 || g.check() != nil || !takenFull(&c) && g.shortOfDisk() != nil {
 		return nil, false
 	}
@@ -109,13 +106,12 @@ func (g *Group) starting(c fsm.Command, done func(fsm.Result, error)) (*leader.P
 	return p, err == nil
 }
 
-// waitsForLocks says that a transaction's command waits for the locks of others
-// before it is proposed.
+// waitsForLocks reports whether a transaction's command waits for conflicting locks before it is proposed.
 func waitsForLocks(x *fsm.Txn) bool {
 	return x.Prepare != nil || x.Decide != nil || x.Commit != nil
 }
 
-// AwaitWrite waits until a single write is not refused for a lock, for a while.
+// AwaitWrite waits, for a limited time, until no lock blocks a single write.
 func (g *Group) AwaitWrite(ctx context.Context, c *fsm.Command) {
 	if g.machine.LocksHeld() == 0 && g.locks.count.Load() == 0 {
 		return
@@ -123,11 +119,11 @@ func (g *Group) AwaitWrite(ctx context.Context, c *fsm.Command) {
 	g.awaitLocks(ctx, c, Waiting{What: WaitWrite}, 0, true)
 }
 
-// confirmWait is how long somebody who asks home waits for the word on what is
-// staged: mostly it is on its way, and to ask all participants costs more.
+// confirmWait is how long a status request waits for the Confirm of a staged transaction. The Confirm is usually in
+// flight, and querying all participants costs more.
 const confirmWait = 5 * time.Millisecond
 
-// awaitConfirm waits a moment if this is a transaction's home and it is staged.
+// awaitConfirm waits up to confirmWait while a transaction is staged at its coordinator partition in this group.
 func (g *Group) awaitConfirm(ctx context.Context, home placement.PartitionID, id txn.ID) {
 	if !g.machine.Staged(home, id) {
 		return
@@ -153,9 +149,9 @@ func (g *Group) awaitConfirm(ctx context.Context, home placement.PartitionID, id
 	}
 }
 
-// Inquire goes on with what home has said of a transaction: of what is staged it
-// asks the participants, and tells home what their votes come to. abort and
-// above are as in txn.NewInquiry.
+// RecoverStatus determines a transaction's status, given the first response of its coordinator partition. If the
+// transaction is staged, it queries the participants and reports the outcome of their votes to the coordinator
+// partition. abort and above are as in txn.NewInquiry.
 func Inquire(ctx context.Context, r Resolver, id txn.ID, home placement.PartitionID, abort bool, above hlc.Timestamp, first txn.Answer) (txn.Answer, error) {
 	if first.State != txn.Staged {
 		return first, nil
@@ -189,7 +185,7 @@ func Inquire(ctx context.Context, r Resolver, id txn.ID, home placement.Partitio
 	}
 }
 
-// waitOf is what a transaction's command is to those who look at waits.
+// waitOf describes a transaction's command for Waits.
 func waitOf(c *fsm.Command) Waiting {
 	x := c.Txn
 	switch {
@@ -201,20 +197,19 @@ func waitOf(c *fsm.Command) Waiting {
 	return Waiting{What: WaitCommit, Home: x.Partition, HomeKnown: true}
 }
 
-// lockPoll is how often who waits looks for locks that have expired.
+// lockPoll is how often a waiter checks for expired locks.
 const lockPoll = 50 * time.Millisecond
 
-// lockWait is how long a command waits, before it is proposed, for locks that
-// transactions hold. Less makes conflicts of what would soon have been free;
-// more makes callers wait for what is stuck.
+// lockWait is how long a command waits for locks before it is proposed anyway. Too short causes conflicts on locks
+// that were about to be released; too long keeps callers behind stuck transactions.
 const lockWait = time.Second
 
 // lockTimeout adds the round trips in which the holder of a lock prepares and resolves.
 func (g *Group) lockTimeout() time.Duration { return g.host.cfg.RoundTrip.Extend(lockWait, 6) }
 
-// awaitLocks waits until nobody holds what a command needs, or the time is up:
-// then it is for the machine to say. back says that the command is to step
-// back, from whom. shown is how the wait looks from outside.
+// awaitLocks waits until no other transaction holds a lock that the command needs, or until the timeout. After a
+// timeout the state machine decides. If yield is set, the command must yield to the older transaction winner. shown
+// describes the wait for Waits.
 func (g *Group) awaitLocks(ctx context.Context, c *fsm.Command, shown Waiting, born hlc.Timestamp, free bool) (rival txn.ID, back bool) {
 	var self txn.ID
 	if c.Txn != nil {
@@ -247,12 +242,12 @@ func (g *Group) awaitLocks(ctx context.Context, c *fsm.Command, shown Waiting, b
 		}
 		if back {
 			g.locks.stepped.Add(1)
-			g.writer.step((*leader.Scheduler).Hurry) // so that it does not meet them again
+			g.writer.step((*leader.Scheduler).Hurry) // so that a retry does not meet the same locks
 			break
 		}
 		if w == nil {
 			g.beginWait()
-			begun := shown // who does not wait allocates nothing
+			begun := shown // copied here, so that only a command that waits allocates
 			begun.ID, begun.Born, begun.Since = self, born, now
 			w = &begun
 			g.locks.enter(w)
@@ -304,16 +299,17 @@ func older(born hlc.Timestamp, id txn.ID, than hlc.Timestamp, thanID txn.ID) boo
 	return cmp.Or(cmp.Compare(born, than), bytes.Compare(id.Random[:], thanID.Random[:])) < 0
 }
 
-// Lock locks a document up front for a transaction, which then reads it: until
-// its commit has come, it is let go, or the time is up. An older transaction
-// waits for it, a younger one steps back (*StepBack), unless it is free: it
-// holds nothing yet that others could wait for in a circle.
+// Lock acquires a pessimistic lock on a document that the transaction will then read. The lock is held until the
+// commit arrives, Unlock is called or ttl expires.
+//
+// An older transaction waits for the holder, and a younger one yields (*YieldError). mayAlwaysWait means that the
+// transaction holds no locks yet, so it cannot deadlock and may wait for any holder.
 func (g *Group) Lock(ctx context.Context, id txn.ID, born hlc.Timestamp, k fsm.ReadKey, ttl time.Duration, free bool) error {
 	if _, err := g.term(ctx); err != nil {
 		return err
 	}
 	key := docKey{k.Partition, k.Collection, k.ID}
-	// What the machine holds is asked for as if the document were to be written.
+	// Check the state machine's locks as for a write of the document.
 	c := fsm.Command{Txn: &fsm.Txn{ID: id, Partition: k.Partition, Prepare: &fsm.Prepare{
 		Part: txn.Part{Writes: []txn.Write{{Collection: k.Collection, ID: k.ID}}},
 	}}}
@@ -333,23 +329,23 @@ func (g *Group) Lock(ctx context.Context, id txn.ID, born hlc.Timestamp, k fsm.R
 		h, changed, ok := g.locks.take(key, mine, now)
 		switch {
 		case ok:
-			// Whoever lost leadership in between has emptied its book before this
-			// lock came into it, and nobody would look after it.
+			// If leadership was lost meanwhile, the table may have been cleared before this lock was added. Nothing
+			// would release the lock then.
 			if _, err := g.term(ctx); err != nil {
 				g.locks.release(id)
 				return err
 			}
-			// Who reads the document as of now sees what its last writer has made of it.
+			// A read at the current timestamp must see the document's last write.
 			g.host.cfg.Clock.Observe(g.machine.Clock())
 			return nil
 		case h == (frontLock{}):
 			return ErrOverloaded
-		case h.id == id: // it has let go, and this request was on its way for longer
+		case h.id == id: // a delayed request of a transaction that has ended
 			return &StepBack{id}
 		case now.After(limit):
 			return &StepBack{h.id}
 		case changed == nil:
-			continue // it was taken meanwhile: awaitLocks tells whether to wait
+			continue // another transaction just acquired it; awaitLocks decides whether to wait
 		}
 		poll := time.NewTimer(lockPoll)
 		select {
@@ -364,15 +360,15 @@ func (g *Group) Lock(ctx context.Context, id txn.ID, born hlc.Timestamp, k fsm.R
 	}
 }
 
-// Unlock lets go of what a transaction has locked up front here. It has ended: a
-// Lock of it that comes later is refused, as far as it is remembered.
+// Unlock releases the pessimistic locks of a transaction that has ended. A later Lock of it is rejected for as long
+// as the lock table tracks it (maxEnded).
 func (g *Group) Unlock(id txn.ID) { g.locks.end(id) }
 
-// PassLocks makes what one transaction has locked up front here another's: the
-// next one of the same work, which would wait for the first otherwise.
+// TransferLocks moves a transaction's pessimistic locks to its successor for the same work, which would otherwise
+// wait for them.
 func (g *Group) PassLocks(from, to txn.ID) { g.locks.pass(from, to) }
 
-// FrontLocks are the documents that are locked up front here.
+// PessimisticLocks returns the unexpired pessimistic locks, ordered by document.
 func (g *Group) FrontLocks() []FrontLock {
 	all := g.locks.fronts(time.Now())
 	slices.SortFunc(all, func(a, b FrontLock) int {
@@ -381,10 +377,10 @@ func (g *Group) FrontLocks() []FrontLock {
 	return all
 }
 
-// LocksUpFront is how many locks are in the book, expired ones included.
+// PessimisticLockCount returns the number of locks in the lock table, including expired ones.
 func (g *Group) LocksUpFront() int { return int(g.locks.count.Load()) }
 
-// Waits are the commands that wait for locks now, the longest first.
+// Waits returns the commands that are waiting for locks, longest wait first.
 func (g *Group) Waits() (now []Waiting) {
 	b := &g.locks
 	b.mu.Lock()
@@ -396,34 +392,34 @@ func (g *Group) Waits() (now []Waiting) {
 	return now
 }
 
-// Recovery of what was left behind.
+// Recovery of abandoned transactions.
 const (
 	settleTick = 200 * time.Millisecond
-	// finishAfter is how long a commit may take to be resolved everywhere before
-	// home sees to it: its coordinator is mostly quicker.
+	// finishAfter is how long a committed transaction may stay unresolved before its coordinator partition resolves
+	// it. The coordinator is usually faster.
 	finishAfter  = time.Second
 	settleAtOnce = 16
-	// How long a prepared transaction may stay undecided, whatever its deadline
-	// says: clocks disagree.
+	// These bound how long a prepared transaction stays undecided by this process's own clock, regardless of its
+	// deadline, because clocks can disagree.
 	shortestUndecided = time.Second
 	longestUndecided  = time.Minute
 )
 
-// leftBehind is a transaction at a partition that has not come to its end there.
+// unfinishedTxn identifies a transaction that has not finished at a partition.
 type leftBehind struct {
 	id        txn.ID
 	partition placement.PartitionID
 	committed bool
 }
 
-// overdue is one that is to be settled.
+// overdueTxn is an unfinished transaction that is due for recovery.
 type overdue struct {
 	leftBehind
 	begin func() (txn.Recovery, []txn.Message)
 }
 
-// settle looks for transactions whose coordinator is gone, until ctx ends:
-// prepared ones past their deadline, and committed ones that are not resolved.
+// recoverTxns recovers transactions whose coordinator has failed, until ctx ends. These are prepared transactions
+// past their deadline, and committed ones that are not resolved.
 func (k *maintenance) settle(ctx context.Context) {
 	pulse := k.g.newPulse(settleTick)
 	defer pulse.stop()
@@ -432,8 +428,8 @@ func (k *maintenance) settle(ctx context.Context) {
 	slots := make(chan struct{}, settleAtOnce)
 	var mu sync.Mutex
 	busy := map[leftBehind]bool{}
-	seen := map[leftBehind]time.Time{}  // since when, on this process's own clock
-	tried := map[leftBehind]time.Time{} // when it was last begun
+	seen := map[leftBehind]time.Time{}  // when it was first seen, by the monotonic clock
+	tried := map[leftBehind]time.Time{} // when its last recovery started
 	expired := time.Now()
 	for {
 		select {
@@ -453,7 +449,7 @@ func (k *maintenance) settle(ctx context.Context) {
 			continue
 		}
 		now := k.g.host.cfg.Clock.Now()
-		// run says whether others may follow: not when it had to wait for long.
+		// run starts a recovery. It returns false if no slot became free in time.
 		run := func(o *overdue) bool {
 			mu.Lock()
 			again := busy[o.leftBehind]
@@ -485,9 +481,8 @@ func (k *maintenance) settle(ctx context.Context) {
 			return true
 		}
 		var all []*overdue
-		// A clock that was pushed ahead stands still until the wall has caught up,
-		// so what is overdue by this process's own time is overdue too. Asking
-		// home too early costs a transaction, and nothing else.
+		// A hybrid clock that was pushed ahead stands still until the wall clock catches up. So a transaction is also
+		// overdue by this process's monotonic time. Recovering too early only aborts the transaction.
 		still := map[leftBehind]time.Time{}
 		age := func(name leftBehind) time.Duration {
 			first, ok := seen[name]
@@ -514,8 +509,8 @@ func (k *maintenance) settle(ctx context.Context) {
 				}})
 			}
 		}
-		// The groups that some of them need may be out of reach for hours, and each of those takes
-		// its time. So those come first that have not been tried for longest.
+		// Some recoveries need groups that may be unreachable for hours, and each of those occupies a slot until it
+		// times out. So start with the least recently tried.
 		slices.SortStableFunc(all, func(a, b *overdue) int { return tried[a.leftBehind].Compare(tried[b.leftBehind]) })
 		for _, o := range all {
 			if !run(o) {
@@ -528,7 +523,7 @@ func (k *maintenance) settle(ctx context.Context) {
 	}
 }
 
-// hurryUp has settle look now.
+// wakeRecovery makes recoverTxns scan now.
 func (k *maintenance) hurryUp() {
 	select {
 	case k.late <- struct{}{}:
@@ -536,8 +531,7 @@ func (k *maintenance) hurryUp() {
 	}
 }
 
-// rescue carries a recovery's messages until it has ended, or a while is over:
-// then it is begun again.
+// runRecovery sends a recovery's messages until it ends or times out. After a timeout, recoverTxns starts it again.
 func (k *maintenance) rescue(ctx context.Context, r Resolver, id txn.ID, rec txn.Recovery, ms []txn.Message) {
 	ctx, cancel := context.WithTimeout(ctx, k.g.host.cfg.RoundTrip.Extend(2*time.Second, 12))
 	defer cancel()

@@ -10,12 +10,12 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Vote is a follower's answer to a leadership confirmation, which it sends along with a read. If the follower
-// and the leader are a majority, the leader asks nobody, and the read takes one round trip instead of two.
+// Vote is a follower's response to a leadership confirmation, which it attaches to a read that it forwards. If the
+// follower and the leader form a quorum, the leader sends no query, and the read takes one round trip instead of two.
 //
-// The vote must be taken after the read has begun, or for a validation after its first step has ended. A leader
-// of a later term needs the vote of the follower or of this leader. Neither had given it when the follower read
-// its term, so every write that was acknowledged by then is at or below this leader's commit index.
+// The vote must be taken after the read has begun or, for a validation, after the optimistic read has ended. A leader
+// of a later term needs the vote of the follower or of this leader. Neither had given it when the follower read its
+// term, so every write that was acknowledged by then is at or below this leader's commit index.
 //
 // The zero value is no vote.
 type Vote struct {

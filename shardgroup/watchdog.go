@@ -10,38 +10,37 @@ import (
 	files "github.com/impossibledb/idb/fsm/vfs"
 )
 
-// watchdog ends the node when its disk stalls or fails. raft's heartbeats go
-// on while a leader waits for an fsync, so without it a leader that can make no
-// progress would stay leader.
+// watchdog stops the node when its disk stalls or fails. Raft's heartbeats continue while a leader waits for an
+// fsync, so a leader that cannot make progress would otherwise keep its leadership.
 type watchdog struct {
 	h     *Host
-	probe busy // the probe that runs now
+	probe busy // the probe in progress
 }
 
 func newWatchdog(h *Host) *watchdog { return &watchdog{h: h, probe: busy{clock: h.clock}} }
 
-// stopwatch tells time that a change of the wall clock does not move.
+// stopwatch is a monotonic clock.
 type stopwatch struct{ begun time.Time }
 
 func newStopwatch() *stopwatch { return &stopwatch{begun: time.Now()} }
 
-// now is never 0.
+// now returns the nanoseconds since the start. It never returns 0.
 func (s *stopwatch) now() int64 { return int64(time.Since(s.begun)) + 1 }
 
-// busy is since when something waits for the disk.
+// busy records since when an operation has been waiting for the disk.
 type busy struct {
 	clock *stopwatch
-	since atomic.Int64 // of clock; 0: it does not
+	since atomic.Int64 // stopwatch time; 0: idle
 }
 
 func (b *busy) begin() { b.since.Store(b.clock.now()) }
 func (b *busy) end()   { b.since.Store(0) }
 
-// probeBytes is what a probe writes: one page.
+// probeBytes is the size of a probe's write: one page.
 const probeBytes = 4096
 
-// probe writes and syncs a small file again and again. It waits on the disk
-// as long as the disk takes; watch looks at the clock meanwhile.
+// probeDisk periodically writes and syncs a small file. It blocks as long as the disk does; watch enforces the time
+// limit.
 func (w *watchdog) probeDisk() {
 	path := w.h.cfg.path("probe")
 	tick := time.NewTicker(w.h.cfg.ProbeInterval)
@@ -78,7 +77,8 @@ func (w *watchdog) probeDisk() {
 	}
 }
 
-// outOfSpace: a full disk is no broken one. It may have space again by now.
+// outOfSpace reports whether a probe failed for lack of space or descriptors, which is not a disk failure. The space
+// may have been freed since.
 func (w *watchdog) outOfSpace(err error) bool {
 	if files.NoSpace(err) || files.NoDescriptors(err) {
 		return true
@@ -87,9 +87,8 @@ func (w *watchdog) outOfSpace(err error) bool {
 	return e == nil && free < w.h.cfg.DiskReserve
 }
 
-// watch looks for something that waits for the disk too long. A process that
-// was paused finds everything old when it goes on: what it missed does not
-// count.
+// watch fails the node when a disk operation exceeds StallLimit. Time during which the whole process was paused does
+// not count, because every operation looks stalled after a pause.
 func (w *watchdog) watch() {
 	limit := w.h.cfg.StallLimit
 	every := max(limit/10, time.Millisecond)
@@ -116,7 +115,7 @@ func (w *watchdog) watch() {
 	}
 }
 
-// oldest is what has waited for the disk longest, and since when.
+// oldest returns the disk operation that has waited longest, and its start.
 func (w *watchdog) oldest() (what string, since int64) {
 	look := func(name string, b *busy) {
 		t := b.since.Load()
@@ -135,7 +134,7 @@ func (w *watchdog) oldest() (what string, since int64) {
 	return what, since
 }
 
-// watchSpace keeps the reserve.
+// watchSpace checks the free space periodically, and whenever spare space is released.
 func (h *Host) watchSpace() {
 	tick := time.NewTicker(h.cfg.SpaceInterval)
 	defer tick.Stop()
@@ -151,16 +150,16 @@ func (h *Host) watchSpace() {
 	}
 }
 
-// fewFiles is how many inodes are few: a flush of the state engine with the
-// compactions it begins makes some dozens.
+// fewFiles is the number of free inodes below which the disk counts as full. A flush and the compactions that it
+// triggers create a few dozen files.
 const fewFiles = 512
 
-// refillAgain is how long a node waits before it takes its spare space again
-// after that failed: a quota is felt in no other way.
+// refillAgain is how long a node waits before it retries allocating its spare space. That allocation is the only way
+// to detect a quota.
 const refillAgain = 10 * time.Second
 
-// refill makes the spare space whole again where there is room for it. It
-// answers why writes must be refused although bytes are free; "" if they need not.
+// refill reallocates released spare space if the disk has enough free bytes. It returns why writes must be rejected
+// despite those free bytes, or "".
 func (h *Host) refill(free uint64) (why string) {
 	spare := h.cfg.Spare
 	if spare.Whole() {
@@ -182,8 +181,7 @@ func (h *Host) refill(free uint64) (why string) {
 	return "the quota of this user or of the directory is used up"
 }
 
-// measureSpace sets full and critical. Both come with a distance to go back,
-// so that they do not flutter.
+// measureSpace updates full and critical. Both thresholds have hysteresis, so that they do not flap.
 func (h *Host) measureSpace() {
 	free, err := h.cfg.FreeSpace()
 	if err != nil {
@@ -230,7 +228,7 @@ func (h *Host) measureSpace() {
 	}
 }
 
-// errCritical is why a follower takes no entries.
+// errCritical is the error with which a follower rejects entries when its disk is almost out of space.
 var errCritical = fmt.Errorf("shardgroup: %w, and this node takes no entries until space is back", ErrDiskFull)
 
 func (h *Host) tellSpace(r *replica) {

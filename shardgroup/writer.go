@@ -14,18 +14,18 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// writers are those of a node's groups. They share a lock, because their groups
-// start their entries together (leader.Rounds). Whoever holds it waits for nothing.
+// writers holds the writers of a node's groups. They share one lock, because their groups start entries together
+// (leader.Rounds). No code may block while it holds the lock.
 type writers struct {
 	mu     sync.Mutex
 	rounds leader.Rounds // guarded by mu
-	all    []*writer     // guarded by mu; those that run
-	timer  *time.Timer   // guarded by mu; calls look at wake; nil: it never ran
-	wake   time.Time     // guarded by mu; zero: the timer does not run
+	all    []*writer     // guarded by mu; the running writers
+	timer  *time.Timer   // guarded by mu; calls onTimer at wake; nil until first used
+	wake   time.Time     // guarded by mu; zero: the timer is stopped
 }
 
-// lookLocked wakes the writers whose groups have an entry due, or sees to it that
-// somebody looks again when one may be.
+// wakeDueLocked wakes the writers that have an entry due, and sets the timer for the earliest time at which another
+// may be due.
 func (ws *writers) lookLocked(now time.Time) {
 	var wake time.Time
 	for _, w := range ws.all {
@@ -53,18 +53,38 @@ func (ws *writers) look() {
 	ws.lookLocked(time.Now())
 }
 
-// writer drives the group's scheduler (leader.Scheduler): it serialises the
-// calls, gives the entries to raft, and tells what became of them.
+// writer connects a group's leader.Scheduler to raft. It serializes the scheduler's calls, submits its entries and
+// reports their outcomes.
+//
+// A log entry costs about the same for one command as for hundreds, so concurrent commands must share entries. Their
+// timestamps must also follow log order, and stay above all closed timestamps. A proposal takes these steps:
+//
+//  1. Group.Propose checks leadership and disk space, validates the command and queues it (add). A full queue rejects
+//     it. A write fence may hold it back.
+//  2. When an entry is due, run takes a batch from the scheduler, which assigns the timestamps at that point.
+//  3. run encodes the entry and submits it to raft, together with the scheduler's term.
+//  4. Raft replicates and commits the entry, and applier applies it.
+//  5. replica.collect passes the result to ended. The scheduler turns it into one outcome per command, and step
+//     delivers those after it has released the lock.
+//
+// Invariants:
+//
+//   - Only run submits a group's commands to raft, in the order in which they got their timestamps. So timestamps
+//     ascend in log order.
+//   - An entry is applied only in the term in which its timestamps were assigned. Every replica drops it otherwise
+//     (leader.IsStale).
+//   - Every queued command gets exactly one outcome. If it may have reached the log but was not seen to be applied,
+//     the outcome is ErrOutcomeUnknown.
 type writer struct {
 	g *Group
 	*writers
 
-	cond    sync.Cond         // with mu; signalled when an entry is due, and by stop
+	cond    sync.Cond         // uses mu; signaled when an entry is due, and by stop
 	sched   *leader.Scheduler // guarded by mu
 	stopped bool              // guarded by mu
 }
 
-// refusedError: the entry could not be made; nothing was proposed.
+// encodeError reports that an entry could not be encoded. Nothing was proposed.
 type refusedError struct{ err error }
 
 func (e *refusedError) Error() string { return "shardgroup: entry cannot be made: " + e.err.Error() }
@@ -76,7 +96,7 @@ func (w *writer) init(g *Group) {
 	w.sched = leader.NewScheduler(leader.Limits{Queue: g.host.cfg.QueueCommands, RoundTrip: g.host.cfg.RoundTrip}, &w.rounds)
 }
 
-// step changes the scheduler and tells what that has decided.
+// step calls change under the lock, and then delivers the resulting outcomes outside it.
 func (w *writer) step(change func(*leader.Scheduler)) {
 	w.mu.Lock()
 	change(w.sched)
@@ -131,7 +151,7 @@ func (w *writer) run() {
 	}
 }
 
-// next waits for an entry; nil: the group has stopped.
+// next waits for an entry. It returns nil when the group has stopped.
 func (w *writer) next() *leader.Entry {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -146,7 +166,7 @@ func (w *writer) next() *leader.Entry {
 	return nil
 }
 
-// ended is told by raft what became of an entry.
+// ended reports raft's outcome of an entry to the scheduler.
 func (w *writer) ended(e *leader.Entry, answer any, err error) {
 	results, ok := answer.([]fsm.Result)
 	var refused *refusedError
@@ -168,12 +188,12 @@ func (w *writer) ended(e *leader.Entry, answer any, err error) {
 	})
 }
 
-// open begins a term with the machine's clock and ceiling.
+// open starts a term with the state machine's clock and ceiling.
 func (w *writer) open(term uint64, clock, ceiling hlc.Timestamp) {
 	w.step(func(s *leader.Scheduler) { s.Open(term, clock, ceiling) })
 }
 
-// shut ends the term: what was not proposed is refused.
+// shut ends the term. Commands that were not proposed fail with err.
 func (w *writer) shut(err error) { w.step(func(s *leader.Scheduler) { s.Shut(err) }) }
 
 // stop ends run.
@@ -191,8 +211,8 @@ func (w *writer) stop() {
 	})
 }
 
-// add queues commands; those that cannot be taken get their outcome at once. The
-// group's own commands are essential and always fit.
+// add queues commands. Those that do not fit fail at once. Internal commands are essential, and are exempt from the
+// queue limits.
 func (w *writer) add(props []*leader.Proposal, essential bool) {
 	if !essential {
 		w.g.host.elastic.short.Add(1)
@@ -209,7 +229,7 @@ func (w *writer) add(props []*leader.Proposal, essential bool) {
 	}
 }
 
-// refusalLocked is why the scheduler takes nothing.
+// rejectionLocked returns the error for a command that the scheduler did not accept.
 func (w *writer) refusalLocked() error {
 	switch {
 	case w.stopped:
@@ -220,8 +240,8 @@ func (w *writer) refusalLocked() error {
 	return ErrOverloaded
 }
 
-// promise is Scheduler.Promise. What it answers tells when the reader has
-// nothing to wait for any more; nil: it has nothing now.
+// closeTimestamp calls Scheduler.CloseTimestamp. The returned channel receives a value when the reader may proceed or
+// has failed. It is nil if the reader need not wait.
 func (w *writer) promise(ts hlc.Timestamp, keys []fsm.ReadKey) (<-chan error, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -235,14 +255,14 @@ func (w *writer) promise(ts hlc.Timestamp, keys []fsm.ReadKey) (<-chan error, er
 	return done, nil
 }
 
-// floor is Scheduler.Floor.
+// floor returns Scheduler.Floor.
 func (w *writer) floor() hlc.Timestamp {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.sched.Floor()
 }
 
-// queued is how much waits.
+// queued returns Scheduler.Queued.
 func (w *writer) queued() (commands, bytes int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

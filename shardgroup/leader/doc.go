@@ -1,15 +1,14 @@
-// Package leader holds the rules that a shard group's leader follows, apart
-// from everything that makes them happen: which timestamps it gives out and
-// what it has promised (Memory), which commands share an entry (Scheduler) and when
-// the groups of a node start theirs (Rounds), whose answers prove that it still leads
-// (Votes), which entries of the log count (Stamp, Void), and which request IDs
-// are forgotten (Forget).
+// Package leader holds the decision logic of a shard group's leader, without any I/O:
 //
-// It is stepped from above. It knows no clock, no lock, no goroutine and no
-// Raft, so that package shardgroup can run it beside Raft and the rules ring
-// (cmd/internal/proof/rules) can run the same code without.
+//   - which timestamps it assigns and closes, and its write fences (VolatileState);
+//   - which commands share an entry (Scheduler), and when the groups of a node start their entries (Rounds);
+//   - when a quorum has confirmed its leadership (Votes);
+//   - which log entries are dropped as stale (EncodeTerm, IsStale);
+//   - when request IDs expire (RequestIDHorizon).
 //
-// Life of a term: Open when the machine holds everything that earlier leaders
-// committed; Assign and Send for each batch, Land when its fate is known;
-// Promise for readers; Shut.
+// The caller steps it. It has no clock, lock or goroutine and does not import Raft. So package shardgroup runs it
+// with Raft, and the rules tests (cmd/internal/proof/rules) run the same code without.
+//
+// Life of a term: Open once the state machine has applied everything that earlier leaders committed; Assign and Send
+// for each batch, and Finish when its outcome is known; CloseTimestamp for readers; Shut.
 package leader

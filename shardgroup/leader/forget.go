@@ -9,10 +9,9 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Past is the newest of a group's moments that is at least so old. Now is how
-// long the group has run. What was superseded or answered by then, was so
-// at least as long ago, whatever the timestamps say. Not ok: there is none, and
-// nothing is old enough.
+// Past returns the newest of a group's moments that is at least age old. now is how long the group has run. Any
+// version that was superseded, or request that was completed, by that moment is at least as old, regardless of
+// timestamps. ok is false if no moment is old enough.
 func Past(moments []fsm.Moment, now, age time.Duration) (m fsm.Moment, ok bool) {
 	young := sort.Search(len(moments), func(i int) bool { return moments[i].Elapsed > now-age })
 	if young == 0 {
@@ -21,16 +20,14 @@ func Past(moments []fsm.Moment, now, age time.Duration) (m fsm.Moment, ok bool) 
 	return moments[young-1], true
 }
 
-// Forget says up to where a leader has request IDs forgotten, have being the
-// present horizon: those that were recorded by a moment in the past. Not ok: it
-// is not worth an entry.
+// RequestIDHorizon returns the horizon below which request IDs may expire: those that were recorded by the moment
+// past. have is the current horizon. ok is false if the horizon would not advance.
 //
-// Their times are the clients' estimates of the nodes' clocks, so some may be
-// ahead of the group's clock, but the horizon never passes now, the leader's
-// clock: what is sent next would be refused as expired.
+// The times in request IDs are the clients' estimates of the nodes' clocks, so some may be ahead of the group clock.
+// The horizon follows them only up to now, the leader's clock. Otherwise new requests would be rejected as expired.
 //
-// The horizon is a whole millisecond, as the times of request IDs are: a client
-// that has heard of the machine's clock makes none that are below.
+// The horizon is a whole millisecond, like the times in request IDs. So a client that has seen the group clock never
+// creates an ID below it.
 func Forget(have hlc.Timestamp, past fsm.Moment, now hlc.Timestamp) (to hlc.Timestamp, ok bool) {
 	to = hlc.FromMillis(past.Clock.Millis())
 	if all := hlc.FromMillis(hlc.Timestamp(past.Youngest).Millis()); all <= now {
@@ -42,10 +39,9 @@ func Forget(have hlc.Timestamp, past fsm.Moment, now hlc.Timestamp) (to hlc.Time
 	return to, to > have
 }
 
-// NextMoment says whether a leader notes another moment: when something waits to
-// be forgotten, and a sixteenth of the shortest time that it waits has passed
-// since the last. Past is late by no more then. An hour is the longest, for that
-// much is lost when a process ends.
+// NextMoment reports whether a leader should log another moment. shortest is the shortest retention of anything that
+// has yet to expire. A moment is due after a sixteenth of that, which bounds the error of Past. The interval is at
+// most an hour, because the time since the last moment is lost when the process exits.
 func NextMoment(moments []fsm.Moment, now, shortest time.Duration) bool {
 	if len(moments) == 0 {
 		return true

@@ -16,7 +16,7 @@ func TestMemory(t *testing.T) {
 	if !ok || m.Landed(upto) {
 		t.Fatal("a promise holds before what was assigned below it has landed")
 	}
-	m.Send() // later batches are above the promise
+	m.Send() // later batches are above the closed timestamp
 	m.Land()
 	if !m.Landed(upto) {
 		t.Fatal("the promise waits for batches made after it")
@@ -39,9 +39,8 @@ func TestMemory(t *testing.T) {
 	}
 }
 
-// TestLostBatch: an entry of a leader that was deposed may be committed by the
-// next one. Until the deposed leader notices, it must promise nothing: it would
-// answer a reader without the entry.
+// TestLostBatch: the next leader may commit an entry of a deposed one. Until the deposed leader notices, it must
+// close no timestamp, because a reader would miss the entry.
 func TestLostBatch(t *testing.T) {
 	var m Memory
 	m.Open(3, 0, 100)

@@ -5,26 +5,35 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Memory is what a leader knows that is not in the machine. It is lost with
-// the process, and a later leader must do without it: what matters of it is
-// covered by the machine's ceiling.
+// VolatileState is a leader's unreplicated state. It assigns and closes timestamps, and holds the write fences.
 //
-// Invariant: floor is the largest timestamp that was assigned in this term, or
-// promised to a reader by this or an earlier leader. Timestamps are assigned
-// in the order of the entries. The zero value leads nothing.
+// A read at timestamp T is repeatable only if no write at or below T appears afterward. Such a write could be a new
+// command, a batch in flight, or a command of a later leader. Each has its own guard:
+//
+//  1. CloseTimestamp raises floor to T, and Assign returns only timestamps above floor.
+//  2. Send and Finish count the batches. The reader waits until those sent before CloseTimestamp have finished.
+//  3. The state machine's replicated ceiling is at or above T, and Open starts the next leader's floor at or above
+//     the ceiling. So this state may be lost with the process.
+//
+// Invariants:
+//
+//   - floor is at or above every timestamp that this or an earlier leader assigned or closed, and never decreases.
+//   - Timestamps are assigned in the order of the entries, and strictly increase.
+//   - After a batch with an unknown outcome, no more timestamps are closed in that term.
+//
+// The zero value is not leading.
 type Memory struct {
 	term       uint64 // 0: this node does not serve as leader
 	floor      hlc.Timestamp
-	sent, done uint64 // batches that got timestamps, and those that are landed or lost
-	doubt      bool   // a batch of this term was lost
+	sent, done uint64 // batches that got timestamps, and those that have finished
+	doubt      bool   // a batch of this term has an unknown outcome
 
 	fences []fence // of this term
-	tokens uint64  // given out
+	tokens uint64  // the last fence token issued
 }
 
-// Open begins a term, once the machine has applied the term's first entry.
-// Whatever earlier leaders assigned is at or below the machine's clock then,
-// and whatever they promised at or below its ceiling.
+// Open starts a term. The state machine must have applied the term's first entry. Every timestamp that earlier
+// leaders assigned is then at or below its clock, and every one that they closed is at or below its ceiling.
 func (m *Memory) Open(term uint64, clock, ceiling hlc.Timestamp) {
 	m.term, m.doubt = term, false
 	m.Break()
@@ -34,20 +43,19 @@ func (m *Memory) Open(term uint64, clock, ceiling hlc.Timestamp) {
 	m.floor = max(m.floor, clock, ceiling)
 }
 
-// Shut ends the term. The floor stays: it can only be too high.
+// Shut ends the term. It keeps the floor, because a floor that is too high is safe.
 func (m *Memory) Shut() {
 	m.term = 0
 	m.Break()
 }
 
-// Term is the term that is served; 0: none.
+// Term returns the term in which this node serves as leader, or 0.
 func (m *Memory) Term() uint64 { return m.term }
 
-// Floor is the largest timestamp assigned or promised.
+// Floor returns the highest timestamp that was assigned or closed.
 func (m *Memory) Floor() hlc.Timestamp { return m.floor }
 
-// Assign gives the next command its timestamp: above everything assigned or
-// promised, and not below now.
+// Assign returns the next command's timestamp. It is above the floor and not below now.
 func (m *Memory) Assign(now hlc.Timestamp) hlc.Timestamp {
 	m.floor = max(m.floor+1, now)
 	return m.floor
@@ -56,14 +64,13 @@ func (m *Memory) Assign(now hlc.Timestamp) hlc.Timestamp {
 // Send counts a batch whose commands have their timestamps.
 func (m *Memory) Send() { m.sent++ }
 
-// Land counts a batch that was applied, or certainly never will be.
+// Finish counts a batch that was applied, or certainly never will be.
 func (m *Memory) Land() { m.done++ }
 
-// Lose counts a batch, made in a term, that nobody waits for any more and that
-// may yet be applied. Its timestamps lie below the floor, so the term, which is
-// about to end, can promise nothing any more: the batch would come to light
-// below the promise. (A batch of an earlier term cannot: by Open it was
-// applied, or is void.)
+// FinishUnknown counts a batch of the given term whose outcome is unknown, so that it may still be applied. Its
+// timestamps are at or below the floor, and it could appear below a closed timestamp. So the term, which is about to
+// end, closes no more timestamps. A batch of an earlier term is harmless: it was applied before Open, or is dropped
+// as stale.
 func (m *Memory) Lose(term uint64) {
 	m.done++
 	m.doubt = m.doubt || term == m.term && !mutant.On(mutant.PromiseBesideLost)
@@ -72,10 +79,9 @@ func (m *Memory) Lose(term uint64) {
 	}
 }
 
-// Promise sees to it that nothing is assigned at or below ts from now on. The
-// machine's ceiling must be at or above ts already. What was assigned before
-// may still be on its way: the promise holds once Landed(upto). Not ok: this
-// node is not in a position to promise.
+// CloseTimestamp guarantees that no timestamp at or below ts is assigned from now on. The state machine's ceiling
+// must already be at or above ts. Earlier batches may still be in flight, so the reader must wait for Finished(upto).
+// ok is false if this node is not leading, or has a batch with an unknown outcome.
 func (m *Memory) Promise(ts hlc.Timestamp) (upto uint64, ok bool) {
 	if m.term == 0 || m.doubt {
 		return 0, false
@@ -86,5 +92,5 @@ func (m *Memory) Promise(ts hlc.Timestamp) (upto uint64, ok bool) {
 	return m.sent, true
 }
 
-// Landed says whether the first n batches have landed, or were lost.
+// Finished reports whether the first n batches have finished, with a known or an unknown outcome.
 func (m *Memory) Landed(n uint64) bool { return n <= m.done || mutant.On(mutant.PromiseTooEarly) }

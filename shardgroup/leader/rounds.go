@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// Rounds lets the groups that a node leads start their entries together. The entries
-// then share syncs and messages on all nodes. Their callers are answered together, so
-// they come back together and fill the next entries.
+// Rounds makes the groups that a node leads start their entries together. The entries then share syncs and messages
+// on all nodes. Their callers get their results together, so they return together and fill the next entries.
 //
 //	g1  ├── entry ──┤            ├── entry ──┤
 //	g2  ├── entry ────┤          ├── entry ─┤
@@ -15,36 +14,33 @@ import (
 //	    begins      over┘ callers begins
 //	                      return
 //
-// Entries may start until the first one of the round lands. The round is over when all
-// have landed, or when it has lasted twice as long as its first entry took. So a slow
-// group keeps the others for no longer than their own entries take. The next round
-// begins when three quarters of the callers are back, or after regroup. A node with few
-// callers has no rounds: its entries start at once.
+// Entries may start until the first entry of the round is applied. The round is over when all are applied, or when it
+// has lasted twice as long as its first entry took. So a slow group delays the others by no more than their own
+// entries take. The next round begins when three quarters of the callers have returned, or after regroup. A node with
+// few callers has no rounds: its entries start at once.
 //
-// The calls are serialised with those of the schedulers of the node. The zero value is
-// ready.
+// Calls must be serialized with those of all schedulers of the node. The zero value is ready for use.
 type Rounds struct {
-	// Few callers gain less by larger entries than they lose by waiting: below this
-	// number nothing waits. Zero means 8.
+	// MinCallers is the number of callers below which entries start at once. With fewer, waiting costs more than
+	// larger entries save. Zero means 8.
 	Few int
 
-	number uint64        // of the present round; 0: there was none
+	number uint64        // of the current round; 0: none yet
 	began  time.Time     // when it began
 	flying int           // its entries in flight
 	sent   int           // commands in them
-	first  time.Duration // how long its first entry took; 0: none has landed
-	landed time.Time     // when the latest one has
+	first  time.Duration // how long its first entry took; 0: none is applied yet
+	landed time.Time     // when its latest entry was applied
 
 	waiting int // commands in the queues of all groups
-	callers int // commands that waited or were in flight at once, at most, in this round
-	before  int // and in the one before
+	callers int // peak number of commands queued or in flight in this round
+	before  int // the same for the previous round
 }
 
 // regroup is how long a round waits for callers.
 const regroup = 2 * time.Millisecond
 
-// open says whether an entry may start now. If not, one may start at the time given
-// though nothing else happens.
+// open reports whether an entry may start now. If not, at is when one may start even without another event.
 func (r *Rounds) open(now time.Time) (open bool, at time.Time) {
 	callers := max(r.callers, r.before)
 	if callers < cmp.Or(r.Few, 8) || r.first == 0 {
@@ -57,14 +53,13 @@ func (r *Rounds) open(now time.Time) (open bool, at time.Time) {
 	return 4*r.waiting >= 3*callers || !now.Before(at), at
 }
 
-// queue counts commands that have come to a group's queue, or left it.
+// queue adjusts the number of queued commands by a positive or negative delta.
 func (r *Rounds) queue(commands int) {
 	r.waiting += commands
 	r.callers = max(r.callers, r.waiting+r.sent)
 }
 
-// start counts an entry that starts while the round is open, and answers the number
-// of its round.
+// start counts an entry that starts while the round is open, and returns the number of its round.
 func (r *Rounds) start(now time.Time, commands int) uint64 {
 	if r.number == 0 || r.first != 0 {
 		r.number++
@@ -77,7 +72,7 @@ func (r *Rounds) start(now time.Time, commands int) uint64 {
 	return r.number
 }
 
-// land notes when an entry was applied. Entries of earlier rounds do not count.
+// applied records when an entry was applied. It ignores entries of earlier rounds.
 func (r *Rounds) land(round uint64, now time.Time) {
 	if round != r.number {
 		return
@@ -88,7 +83,7 @@ func (r *Rounds) land(round uint64, now time.Time) {
 	}
 }
 
-// end counts an entry that is not in flight any more, whatever became of it.
+// end counts an entry that is no longer in flight, whatever its outcome.
 func (r *Rounds) end(round uint64, commands int) {
 	if round == r.number {
 		r.flying--

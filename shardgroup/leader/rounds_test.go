@@ -17,8 +17,7 @@ func node(t *testing.T, r *Rounds) (groups []*bench) {
 	return groups
 }
 
-// pass lets time go by, after which the groups look whether an entry is due, as the
-// writers do.
+// pass advances the time. The groups then check whether an entry is due, as the writers do.
 func pass(groups []*bench, d time.Duration) {
 	for _, b := range groups {
 		b.now = b.now.Add(d)
@@ -53,7 +52,7 @@ func TestRoundsBeginTogether(t *testing.T) {
 	g[0].land(e[0])
 	g[0].add("a", "b", "c")
 	pass(g, 0)
-	g[0].has(g[0].next(), "nothing") // two have not landed
+	g[0].has(g[0].next(), "nothing") // two are still in flight
 	pass(g, time.Millisecond/2)
 	g[1].land(e[1])
 	g[2].land(e[2])
@@ -81,8 +80,7 @@ func TestRoundsBeginTogether(t *testing.T) {
 	g[2].has(g[2].next(), "h")
 }
 
-// A group that cannot land an entry keeps the others waiting once, for as long as
-// their own entries take.
+// A group whose entry is stuck delays the others once, for as long as their own entries take.
 func TestRoundsLeaveSlowGroupBehind(t *testing.T) {
 	g := node(t, &Rounds{})
 	e := begin(t, g)
@@ -105,7 +103,7 @@ func TestRoundsLeaveSlowGroupBehind(t *testing.T) {
 			b.has(e[1+i], "a b c d e")
 		}
 	}
-	// If nothing lands at all, a group that has nothing in flight starts.
+	// If no entry is applied at all, a group that has nothing in flight starts.
 	g = node(t, &Rounds{})
 	g[0].add("a", "b", "c", "d", "e", "f", "g", "h")
 	pass(g, 0)
@@ -115,7 +113,7 @@ func TestRoundsLeaveSlowGroupBehind(t *testing.T) {
 	g[1].has(g[1].next(), "i")
 }
 
-// Few callers wait for nobody.
+// With few callers, entries start at once.
 func TestRoundsNeedCallers(t *testing.T) {
 	g := node(t, &Rounds{})
 	for range 5 {

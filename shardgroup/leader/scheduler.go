@@ -12,30 +12,29 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Limits shape the entries of a Scheduler. Zero means the default.
+// Limits configures a Scheduler. Zero means the default.
 type Limits struct {
 	// Commands and Bytes bound one entry.
 	Commands int
 	Bytes    int
-	// Second is how many commands, or SecondBytes how many bytes, must wait for
-	// an entry to start beside another one. Callers who wait for the first entry
-	// fill the next one better together.
+	// A second entry starts while one is in flight only if Second commands or SecondBytes bytes are queued. With
+	// fewer, it is better to wait for the first entry's callers and fill the next entry together.
 	Second      int
 	SecondBytes int
-	// Queue and QueueBytes bound what waits.
+	// Queue and QueueBytes bound the queued and fenced commands.
 	Queue      int
 	QueueBytes int
-	// Defer is how long a deferred command waits for an entry to go with.
+	// Defer is how long a deferred command waits for an entry to join.
 	Defer time.Duration
-	// Fence is how long a fence lasts whose coordinator is gone. Writes wait that
-	// long then; a read that takes longer fails and is begun again.
+	// Fence is how long a fence lasts if its coordinator fails. Writes are blocked for that long. A read that needs
+	// longer fails and is retried.
 	Fence time.Duration
 	// RoundTrip extends Fence by FenceRoundTrips.
 	RoundTrip placement.RoundTrip
 }
 
-// FenceRoundTrips is how many round trips a consistent snapshot may take: three for the fence and
-// the entries in flight, five for each of two rounds of status requests, and three for the promise.
+// FenceRoundTrips is how many round trips a consistent snapshot may take: three for the fence and the entries in
+// flight, five for each of two rounds of status requests, and three to close the timestamp.
 const FenceRoundTrips = 16
 
 func (l Limits) withDefaults() Limits {
@@ -56,89 +55,101 @@ func (l Limits) withDefaults() Limits {
 }
 
 const (
-	// entriesInFlight keep the disk busy while the next one fills; more only make
-	// entries smaller.
+	// entriesInFlight is enough to keep the disk busy while the next entry fills. More would only make entries
+	// smaller.
 	entriesInFlight = 2
-	// handoverPause is how long nothing is proposed after raft has refused an
-	// entry because leadership is being handed over.
+	// handoverPause is how long proposing pauses after raft has rejected an entry because of a leadership transfer.
 	handoverPause = 5 * time.Millisecond
-	// fencePatience is how long a write may have been fenced for a new fence to
-	// begin: fences overlap, and a stream of them must come to an end.
+	// maxFenceDelay is how long a write may have been fenced before new fences are rejected. Otherwise overlapping
+	// fences could starve writes.
 	fencePatience = 50 * time.Millisecond
-	// maxCompared is how many documents of commands in flight are compared with
-	// what is read, to find whether a reader has to wait for them.
+	// maxCompared bounds the key comparisons between a read and the commands in flight. Beyond it, the reader just
+	// waits for them.
 	maxCompared = 2048
 	// maxIndexBytes bounds the sum of Proposal.IndexBytes in an entry with several commands.
 	maxIndexBytes = 32 << 20
 )
 
-// Proposal is one command on its way into the log.
+// Proposal is one command that is queued or in flight.
 type Proposal struct {
 	Command fsm.Command
 	Size    int       // its EncodedLen
-	Since   time.Time // when it came
+	Since   time.Time // when it arrived
 	// IndexBytes is the size of the entries that the command changes in text and search indexes.
 	IndexBytes int
-	// Done is told the outcome, once.
+	// Done is called once with the outcome.
 	Done func(fsm.Result, error)
-	// Span is what the command is for; nil: nobody traces it.
+	// Span is the command's trace span, or nil.
 	Span *trace.Span
 
 	order  uint64 // of arrival
-	fenced bool   // a fence has held it up
+	fenced bool   // a fence has delayed it
 }
 
-// Entry is the commands of one log entry, with their timestamps.
+// Entry holds the commands of one log entry, with their timestamps.
 type Entry struct {
 	Term      uint64
 	Proposals []*Proposal
-	Since     time.Time // when it was made
+	Since     time.Time // when it was created
 
-	callers   int    // who wait for it
-	round     uint64 // in which it started; 0: it went by itself
-	abandoned bool   // its callers were told that the outcome is unknown
+	callers   int    // its commands that were not deferred
+	round     uint64 // the round in which it started; 0: outside a round
+	abandoned bool   // its callers already have their outcome, normally "unknown"
 }
 
-// Scheduler decides which commands of a shard group become one entry of its
-// log, when that is proposed, and with which timestamps. It keeps its leader's
-// promises to readers (Memory).
+// Scheduler batches a shard group's commands into log entries, decides when each entry is proposed, and assigns the
+// timestamps.
+//
+// An entry's cost barely depends on the number of its commands. So the scheduler proposes at once when the group is
+// idle, and lets commands accumulate while an entry is in flight.
 //
 //	Add ───► queue ────┐
-//	  Fence ▼▲         ├─► Next ─► entries in flight ─► Land, Refuse, Lose, Return ─► outcomes
-//	         fenced    │           (two at most)
+//	  Fence ▼▲         ├─► Next ─► entries in flight ─► OnApplied, OnRejected, ─► outcomes
+//	         fenced    │           (two at most)        OnUnknown, Requeue
 //	Defer ─► deferred ─┘
 //
-// Whoever owns it serialises the calls, passes the time, proposes what Next
-// answers, and after each call tells the outcomes that Outcomes answers. After
-// every other call, and at Wake, there may be something Due.
+// Its owner serializes all calls, passes in the time, and runs this loop:
+//
+//  1. Add or Defer each new command.
+//  2. When an entry is Due, take it from Next and propose it. An entry may become due after any other call, and at
+//     the time that Wake returns.
+//  3. Report the entry's outcome with OnApplied, OnRejected, OnUnknown or Requeue.
+//  4. After each call, deliver the Outcomes.
+//
+// Invariants:
+//
+//   - A command gets its timestamp in Next, not when it is queued. So timestamps follow the order of the entries, and
+//     closing a timestamp (VolatileState) or starting a fence does not wait for the queue.
+//   - At most entriesInFlight entries are in flight.
+//   - Every accepted command gets exactly one outcome.
 type Scheduler struct {
 	limits Limits
 	memory Memory
 
 	queue    []*Proposal
 	bytes    int         // of queue
-	fenced   []*Proposal // kept back by fences, in their order
-	fencedBy int         // bytes of fenced
-	deferred []*Proposal // in their order
-	urgent   int         // callers that wait for what a deferred command lets go
-	followed bool        // a command that will be added needs the deferred ones ahead of it
+	fenced   []*Proposal // held back by fences, in arrival order
+	fencedBy int         // total size of fenced
+	deferred []*Proposal // in arrival order
+	urgent   int         // callers waiting for locks, which a deferred command may release
+	followed bool        // an upcoming command needs the deferred ones ahead of it
 	order    uint64
-	paused   time.Time // nothing is proposed before
+	paused   time.Time // nothing is proposed before this time
 
 	flying  []*Entry
-	rounds  *Rounds // of the node
+	rounds  *Rounds // shared by the node's schedulers
 	counted int     // commands of queue that rounds has counted
 	waiting []waiting
 	told    []Outcome
 }
 
-// waiting is a reader that waits until the first upto entries have landed.
+// waiting is a reader that waits until the first upto entries have finished.
 type waiting struct {
 	upto uint64
 	done func(error)
 }
 
-// Outcome is the fate of a proposal, or of a reader's wait.
+// Outcome is the result of a proposal, or of a reader's wait.
 type Outcome struct {
 	proposal *Proposal
 	result   fsm.Result
@@ -146,7 +157,7 @@ type Outcome struct {
 	err      error
 }
 
-// Tell tells it to whom it concerns.
+// Deliver calls the callback of the proposal or the reader.
 func (o *Outcome) Tell() {
 	if o.wait != nil {
 		o.wait(o.err)
@@ -155,13 +166,12 @@ func (o *Outcome) Tell() {
 	o.proposal.Done(o.result, o.err)
 }
 
-// NewScheduler makes a scheduler that leads nothing yet, on the node whose rounds
-// these are.
+// NewScheduler returns a scheduler that is not leading yet. All schedulers of a node share r.
 func NewScheduler(l Limits, r *Rounds) *Scheduler {
 	return &Scheduler{limits: l.withDefaults(), rounds: r}
 }
 
-// Outcomes are those that have been decided since the last call.
+// Outcomes returns the outcomes that were decided since the last call.
 func (s *Scheduler) Outcomes() []Outcome {
 	told := s.told
 	s.told = nil
@@ -172,21 +182,20 @@ func (s *Scheduler) tell(p *Proposal, r fsm.Result, err error) {
 	s.told = append(s.told, Outcome{proposal: p, result: r, err: err})
 }
 
-// Term is the term that is served; 0: none.
+// Term returns the term in which this node serves as leader, or 0.
 func (s *Scheduler) Term() uint64 { return s.memory.Term() }
 
 // Floor is the largest timestamp that this leader or an earlier one may have assigned or closed.
 func (s *Scheduler) Floor() hlc.Timestamp { return s.memory.Floor() }
 
-// Open begins a term with the machine's clock and ceiling.
+// Open starts a term with the state machine's clock and ceiling.
 func (s *Scheduler) Open(term uint64, clock, ceiling hlc.Timestamp) {
 	s.memory.Open(term, clock, ceiling)
 	s.paused = time.Time{}
 	s.unfence()
 }
 
-// Shut ends the term: what was not proposed gets this error, and so do readers
-// that wait.
+// Shut ends the term. Commands that were not proposed, and waiting readers, fail with err.
 func (s *Scheduler) Shut(err error) {
 	s.memory.Shut()
 	for _, p := range slices.Concat(s.queue, s.fenced, s.deferred) {
@@ -197,7 +206,7 @@ func (s *Scheduler) Shut(err error) {
 	s.breakWaits(err)
 }
 
-// breakWaits tells readers that what they wait for may never come.
+// breakWaits fails all waiting readers, because the entries that they wait for may never be applied.
 func (s *Scheduler) breakWaits(err error) {
 	for _, w := range s.waiting {
 		s.told = append(s.told, Outcome{wait: w.done, err: err})
@@ -205,9 +214,8 @@ func (s *Scheduler) breakWaits(err error) {
 	s.waiting = nil
 }
 
-// Add queues commands in their order. It answers how many it has taken: those
-// beyond the bounds of the queue are the caller's again. The group's own
-// commands are essential and always fit.
+// Add queues commands in order, and returns how many it accepted. The caller keeps those that exceed the queue
+// limits. Essential commands, which are the group's internal ones, are exempt from the limits.
 func (s *Scheduler) Add(props []*Proposal, essential bool) (taken int) {
 	if s.Term() == 0 {
 		return 0
@@ -225,7 +233,7 @@ func (s *Scheduler) Add(props []*Proposal, essential bool) (taken int) {
 	return len(props)
 }
 
-// enqueue has a proposal wait for an entry, or for its fences.
+// enqueue appends a proposal to the queue, or to fenced if a fence covers it.
 func (s *Scheduler) enqueue(p *Proposal) {
 	if s.memory.Fenced(&p.Command) {
 		p.fenced = true
@@ -239,10 +247,10 @@ func (s *Scheduler) enqueue(p *Proposal) {
 	s.bytes += p.Size
 }
 
-// Defer takes a command that nobody waits for. What an entry costs hardly
-// depends on how many commands it carries, so it goes with the next one that
-// others need, ahead of them: it may let go of their locks. Without one it goes
-// by itself after a while, and at once if somebody is waiting for locks (Urge).
+// Defer accepts a command that no caller waits for. It joins the next entry that other commands need, which costs
+// almost nothing. It goes ahead of them, because it may release their locks. Without such an entry it is proposed
+// after Limits.Defer, or at once if a caller is waiting for locks (AddLockWaiters). Defer returns false if this node
+// is not leading.
 func (s *Scheduler) Defer(p *Proposal) bool {
 	if s.Term() == 0 {
 		return false
@@ -255,7 +263,7 @@ func (s *Scheduler) Defer(p *Proposal) bool {
 	return true
 }
 
-// Urge counts callers that wait for locks of the group: meanwhile nothing is
+// AddLockWaiters adjusts the number of callers that wait for locks in the group. While there are any, no command is
 // deferred.
 func (s *Scheduler) Urge(callers int) {
 	if s.urgent += callers; callers > 0 {
@@ -263,7 +271,7 @@ func (s *Scheduler) Urge(callers int) {
 	}
 }
 
-// Hurry has those that are deferred go now.
+// FlushDeferred moves the deferred commands to the queue.
 func (s *Scheduler) Hurry() {
 	for _, p := range s.deferred {
 		s.enqueue(p)
@@ -286,21 +294,21 @@ func (s *Scheduler) Releases(id txn.ID, partition placement.PartitionID) bool {
 		slices.ContainsFunc(s.flying, func(e *Entry) bool { return !e.abandoned && slices.ContainsFunc(e.Proposals, releases) })
 }
 
-// Queued is how much waits.
+// Queued returns the number and size of the queued and fenced commands.
 func (s *Scheduler) Queued() (commands, bytes int) {
 	return len(s.queue) + len(s.fenced), s.bytes + s.fencedBy
 }
 
-// Fenced is how many commands fences keep back.
+// Fenced returns how many commands the fences hold back.
 func (s *Scheduler) Fenced() int { return len(s.fenced) }
 
-// count tells the node's rounds how much is queued.
+// count reports the queue's length to the node's rounds.
 func (s *Scheduler) count() {
 	s.rounds.queue(len(s.queue) - s.counted)
 	s.counted = len(s.queue)
 }
 
-// Due says whether there is an entry to propose now.
+// Due reports whether there is an entry to propose now.
 func (s *Scheduler) Due(now time.Time) bool {
 	if len(s.fenced) > 0 {
 		s.ExpireFences(now)
@@ -323,8 +331,8 @@ func (s *Scheduler) Due(now time.Time) bool {
 	return open && len(s.flying) == 0
 }
 
-// Next is the entry to propose now; nil: none. Its commands have timestamps, in
-// the order of the log and at or above clock.
+// Next returns the entry to propose now, or nil. It assigns the commands' timestamps, which ascend in log order and
+// are at or above clock.
 func (s *Scheduler) Next(now time.Time, clock func() hlc.Timestamp) *Entry {
 	if !s.Due(now) {
 		return nil
@@ -385,8 +393,7 @@ func (s *Scheduler) Next(now time.Time, clock func() hlc.Timestamp) *Entry {
 	return e
 }
 
-// Wake is the next moment at which something may be Due though nothing else
-// happens; zero: there is none.
+// Wake returns the next time at which an entry may become Due without another call, or zero if there is none.
 func (s *Scheduler) Wake(now time.Time) (at time.Time) {
 	sooner := func(t time.Time) {
 		if t.After(now) && (at.IsZero() || t.Before(at)) {
@@ -408,7 +415,7 @@ func (s *Scheduler) Wake(now time.Time) (at time.Time) {
 	return at
 }
 
-// Land is told that an entry was applied, with the results of its commands.
+// OnApplied records that an entry was applied, with the results of its commands.
 func (s *Scheduler) Land(e *Entry, now time.Time, results []fsm.Result) {
 	s.remove(e)
 	if e.round != 0 {
@@ -430,8 +437,8 @@ func (s *Scheduler) Land(e *Entry, now time.Time, results []fsm.Result) {
 	}
 }
 
-// Acknowledge tells the callers of an entry in flight what they would be told if
-// it landed now. It is the mistake of mutant.AckBeforeCommit.
+// Acknowledge gives the callers of an entry their results while it is still in flight. It exists only for the
+// injected bug mutant.AckBeforeCommit.
 func (s *Scheduler) Acknowledge(e *Entry, results []fsm.Result) {
 	for i, p := range e.Proposals {
 		s.tell(p, results[i], nil)
@@ -439,15 +446,16 @@ func (s *Scheduler) Acknowledge(e *Entry, results []fsm.Result) {
 	e.abandoned = true
 }
 
-// Refuse is told that an entry is certainly not applied, now or later. Readers
-// that wait for it have to ask again: they are told broken.
+// OnRejected records that an entry will never be applied. Its commands fail with err. Waiting readers fail with
+// broken, and must retry.
 func (s *Scheduler) Refuse(e *Entry, err, broken error) {
 	s.remove(e)
 	s.memory.Land()
 	s.fail(e, err, broken)
 }
 
-// Lose is told that nobody knows whether an entry is applied, now or later.
+// OnUnknown records that an entry may or may not be applied. Its commands fail with err, and waiting readers with
+// broken.
 func (s *Scheduler) Lose(e *Entry, err, broken error) {
 	s.remove(e)
 	s.memory.Lose(e.Term)
@@ -464,9 +472,9 @@ func (s *Scheduler) fail(e *Entry, err, broken error) {
 	}
 }
 
-// Return is told that an entry was not proposed because leadership is being
-// handed over. Its commands wait for that to end: if it fails they go on here,
-// else Shut refuses them. Of another term, they are refused with err.
+// Requeue records that raft rejected an entry because of a leadership transfer. Its commands return to the queue. If
+// the transfer fails they are proposed again; otherwise Shut fails them. The commands of an entry from another term
+// fail with err.
 func (s *Scheduler) Return(e *Entry, now time.Time, err, broken error) {
 	if e.abandoned || s.Term() != e.Term {
 		s.Refuse(e, err, broken)
@@ -475,7 +483,7 @@ func (s *Scheduler) Return(e *Entry, now time.Time, err, broken error) {
 	s.remove(e)
 	s.memory.Land()
 	s.breakWaits(broken)
-	// These may be what fences were to keep back.
+	// A fence may cover these commands, which were in flight when it began.
 	s.memory.Break()
 	s.paused = now.Add(handoverPause)
 	at, _ := slices.BinarySearchFunc(s.queue, e.Proposals[0].order, func(p *Proposal, order uint64) int { return cmp.Compare(p.order, order) })
@@ -493,9 +501,8 @@ func (s *Scheduler) remove(e *Entry) {
 	s.flying = slices.DeleteFunc(s.flying, func(f *Entry) bool { return f == e })
 }
 
-// Expire gives up on what has waited for longer than limit: commands that were
-// not proposed are told late, those in flight unknown. Their entry may still be
-// applied, so it stays in flight.
+// Expire times out the commands that have waited longer than limit. Queued and fenced commands fail with late, and
+// those in flight with unknown. Their entry may still be applied, so it stays in flight.
 func (s *Scheduler) Expire(now time.Time, limit time.Duration, late, unknown error) {
 	old := func(p *Proposal) bool {
 		if now.Sub(p.Since) <= limit {
@@ -526,11 +533,11 @@ func (s *Scheduler) Expire(now time.Time, limit time.Duration, late, unknown err
 	}
 }
 
-// Promise sees to it that nothing is assigned at or below ts from now on, for a
-// reader of these documents (nil: of anything). The machine's ceiling must be at
-// or above ts already. Everything at or below ts that the reader has to see is
-// applied if landed, else when done is called without an error. Not ok: this
-// node is in no position to promise.
+// CloseTimestamp guarantees that no timestamp at or below ts is assigned from now on, for a reader of keys (nil means
+// all documents). The state machine's ceiling must already be at or above ts.
+//
+// If drained is set, every write at or below ts that the reader must see is applied. Otherwise that holds when done
+// is called with nil. ok is false if this node cannot close timestamps.
 func (s *Scheduler) Promise(ts hlc.Timestamp, keys []fsm.ReadKey, done func(error)) (landed, ok bool) {
 	upto, ok := s.memory.Promise(ts)
 	if !ok {
@@ -539,7 +546,8 @@ func (s *Scheduler) Promise(ts hlc.Timestamp, keys []fsm.ReadKey, done func(erro
 	return s.await(upto-s.apart(ts, keys), done), true
 }
 
-// await calls done when the first upto entries have landed, unless they have.
+// await reports whether the first upto entries have finished. If not, it arranges for done to be called when they
+// have.
 func (s *Scheduler) await(upto uint64, done func(error)) (landed bool) {
 	if s.memory.Landed(upto) {
 		return true
@@ -548,14 +556,13 @@ func (s *Scheduler) await(upto uint64, done func(error)) (landed bool) {
 	return false
 }
 
-// apart is how many of the entries in flight, from the last one on, a reader of
-// these documents at ts need not wait for. An entry that is lost is lost for all
-// who read, whatever they read: then nothing is promised any more.
+// skippable returns how many of the newest entries in flight a reader of keys at ts need not wait for. An unknown
+// outcome is not handled per key: it fails all waiting readers, and no more timestamps are closed.
 func (s *Scheduler) apart(ts hlc.Timestamp, keys []fsm.ReadKey) (n uint64) {
 	compared := 0
 	for _, e := range slices.Backward(s.flying) {
 		if e.abandoned {
-			break // its commands are their callers' again
+			break // its callers own the commands again
 		}
 		if e.Proposals[0].Command.Time <= ts {
 			for _, p := range e.Proposals {
@@ -570,11 +577,11 @@ func (s *Scheduler) apart(ts hlc.Timestamp, keys []fsm.ReadKey) (n uint64) {
 	return n
 }
 
-// Fence keeps writes into these collections (nil: into any) from getting
-// timestamps, until Redeem or Release, or for a while (Limits.Fence). What has one may
-// still be on its way: it is applied if landed, else when done is called without
-// an error. Not ok: this node does not lead, or writes have been fenced for too
-// long.
+// Fence keeps writes to these collections (nil means all) from getting timestamps until CloseAndRelease or Release,
+// or until Limits.Fence expires.
+//
+// Writes that already have a timestamp are applied if drained is set, and otherwise when done is called with nil. ok
+// is false if VolatileState.Fence fails, or if writes have been fenced for too long.
 func (s *Scheduler) Fence(now time.Time, collections []placement.CollectionID, done func(error)) (token uint64, landed, ok bool) {
 	s.ExpireFences(now)
 	if s.starved(now) {
@@ -584,7 +591,7 @@ func (s *Scheduler) Fence(now time.Time, collections []placement.CollectionID, d
 	if !ok {
 		return 0, false, false
 	}
-	// What waits in the queue has no timestamp yet.
+	// Queued commands have no timestamp yet, so the fence applies to them too.
 	queue := s.queue
 	s.queue, s.bytes = nil, 0
 	for _, p := range queue {
@@ -593,17 +600,16 @@ func (s *Scheduler) Fence(now time.Time, collections []placement.CollectionID, d
 	return token, s.await(upto, done), true
 }
 
-// starved says that a write has been fenced for long enough.
+// starved reports whether a fence has delayed a write for longer than maxFenceDelay.
 func (s *Scheduler) starved(now time.Time) bool {
 	patience := s.limits.RoundTrip.Extend(fencePatience, 2) // distant gateways must not lock each other out
 	late := func(p *Proposal) bool { return p.fenced && now.Sub(p.Since) > patience }
 	return slices.ContainsFunc(s.fenced, late) || slices.ContainsFunc(s.queue, late)
 }
 
-// Redeem ends a fence with a promise, which is proposed before what the fence
-// has kept back. It is in the log before those in the term of the fence, or
-// nowhere. Not ok: the fence was broken before, by its time, its leader's end or
-// a lost entry.
+// CloseAndRelease ends a fence and closes a timestamp. It queues the closing command ahead of the fenced writes. So
+// that command precedes them in the log, in the fence's term, or is never committed. It returns false if the fence
+// was already broken: by expiry, the end of the term or an entry with an unknown outcome.
 func (s *Scheduler) Redeem(term, token uint64, now time.Time, promise *Proposal) bool {
 	if !s.memory.Redeem(term, token, now, promise.Command.Promise.To) {
 		return false
@@ -613,19 +619,19 @@ func (s *Scheduler) Redeem(term, token uint64, now time.Time, promise *Proposal)
 	return true
 }
 
-// Release ends a fence without a promise.
+// Release ends a fence without closing a timestamp.
 func (s *Scheduler) Release(term, token uint64) {
 	s.memory.Release(term, token)
 	s.unfence()
 }
 
-// ExpireFences ends the fences whose time is up.
+// ExpireFences ends the fences that have expired.
 func (s *Scheduler) ExpireFences(now time.Time) {
 	s.memory.Expire(now)
 	s.unfence()
 }
 
-// unfence queues what no fence keeps back any more.
+// unfence queues the commands that no fence covers anymore.
 func (s *Scheduler) unfence() {
 	fenced := s.fenced
 	s.fenced, s.fencedBy = nil, 0

@@ -70,7 +70,7 @@ func (b *bench) has(e *Entry, want string) {
 	}
 }
 
-// hears checks what callers were told since the last time.
+// hears checks the outcomes since the last call.
 func (b *bench) hears(want ...string) {
 	b.t.Helper()
 	for _, o := range b.s.Outcomes() {
@@ -113,8 +113,8 @@ func TestSchedulerFills(t *testing.T) {
 	}
 }
 
-// What nobody waits for goes ahead of what others need, or by itself after a
-// while, or at once when somebody waits for locks.
+// A deferred command goes ahead of the next queued ones, or alone after a while, or at once when a caller waits for
+// locks.
 func TestSchedulerDefers(t *testing.T) {
 	b := newBench(t, Limits{Defer: 10 * time.Millisecond})
 	later := func(name string) { b.s.Defer(b.command(name, 1, 10)) }
@@ -197,7 +197,7 @@ func TestSchedulerFates(t *testing.T) {
 	b.s.Land(second, b.now, results(second))
 	b.hears("reader: <nil>", "b: <nil>")
 
-	// Refused: it is certain, so readers may be promised something again.
+	// A rejection is a known outcome, so timestamps may still be closed.
 	b.add("c")
 	e := b.next()
 	waits("reader", e.Proposals[0].Command.Time, nil)
@@ -235,8 +235,7 @@ func TestSchedulerFates(t *testing.T) {
 	b.hears("old: gone")
 }
 
-// A fence keeps writes into its collections back, and a promise made by it comes
-// before them.
+// A fence holds back writes to its collections, and its closed timestamp precedes them.
 func TestSchedulerFences(t *testing.T) {
 	b := newBench(t, Limits{})
 	b.add("queued")
@@ -265,7 +264,7 @@ func TestSchedulerFences(t *testing.T) {
 	b.s.Land(e, b.now, results(e))
 	b.hears("elsewhere: <nil>", "promise: <nil>", "queued: <nil>", "a: <nil>")
 
-	// Its time is up though nobody says so.
+	// It expires without any call.
 	if _, _, ok := b.s.Fence(b.now, nil, nil); !ok {
 		t.Fatal("no second fence")
 	}

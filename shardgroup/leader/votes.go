@@ -1,32 +1,31 @@
 package leader
 
-// Votes counts the answers to a leadership confirmation. The leader asks each
-// voter: is your term above mine?
+// Votes counts the responses to a leadership confirmation. Each voter reports whether its term is at most the
+// leader's.
 //
-// The argument: let the confirmation begin at the moment it notes term T and the
-// commit index C, and let a majority of the voters answer, to requests sent
-// after that moment, that their term is not above T. A leader of a later term
-// needs the votes of a majority, one of which is in ours; that voter had not
-// voted when it answered. So when it began no later leader existed,
-// and every entry acknowledged by then is at or below C.
+// Safety argument: the confirmation begins when the leader records its term T and commit index C. Suppose that a
+// quorum of voters responds, to requests sent after that point, that their term is at most T. A leader of a later
+// term needs the votes of a quorum, which overlaps this one. The common voter had not voted in a later term when it
+// responded. So no later leader existed when the confirmation began, and every entry acknowledged by then is at or
+// below C.
 type Votes struct {
 	need    int // yes votes still missing
-	open    int // answers still missing, of voters not asked too
+	open    int // responses outstanding, including voters not queried yet
 	decided bool
 }
 
-// Verdict is how a confirmation stands.
+// Verdict is the state of a confirmation after a vote.
 type Verdict uint8
 
 const (
-	Open Verdict = iota // more answers are needed
-	Won                 // decided by this answer: a majority confirmed
-	Lost                // decided by this answer: there can be no majority any more
-	Over                // was decided before
+	Open Verdict = iota // more responses are needed
+	Won                 // this response completed a quorum
+	Lost                // this response made a quorum impossible
+	Over                // an earlier response decided it
 )
 
-// NewVotes begins a count among this many voters, of which the leader itself
-// may be one. It is won at once if the leader is a majority.
+// NewVotes starts a count among the given number of voters. self is set if the leader is one of them. The verdict is
+// Won if the leader alone is a quorum.
 func NewVotes(voters int, self bool) (Votes, Verdict) {
 	r := Votes{need: voters/2 + 1, open: voters}
 	if self {
@@ -40,13 +39,13 @@ func NewVotes(voters int, self bool) (Votes, Verdict) {
 	return r, Open
 }
 
-// Need is how many yes votes are missing.
+// Need returns how many yes votes are missing.
 func (r *Votes) Need() int { return r.need }
 
-// Decided says whether the confirmation is won or lost.
+// Decided reports whether the confirmation is won or lost.
 func (r *Votes) Decided() bool { return r.decided }
 
-// Vote counts one voter's answer; no answer is a no.
+// Vote counts one voter's response. A missing response counts as no.
 func (r *Votes) Vote(yes bool) Verdict {
 	r.open--
 	if yes {

@@ -10,26 +10,23 @@ import (
 )
 
 const (
-	// keepFree is how many free segments wait to be used again, beside the one
-	// that is prepared.
+	// keepFree is how many free segments are kept for reuse, in addition to the prepared one.
 	keepFree = 4
-	// carryBytes is how much is carried forward at once, so that appends which
-	// come meanwhile wait for little.
+	// relocateBytes bounds one relocation step, so that concurrent appends are delayed only briefly.
 	carryBytes = 256 << 10
-	// cheap is what part of the oldest segment may live for it to be moved at
-	// once.
+	// cheapFraction: the oldest segment is relocated at once if at most 1/cheapFraction of it is live.
 	cheap = 16
-	// slack is how many segments of what is not needed are no waste.
+	// slack is how many segments of garbage are tolerated, beyond twice the live data, before relocation starts.
 	slack = 4
-	// crowd is how many make appends wait for the cleaner, beside three times
-	// what lives; see measureLocked.
+	// stallSlack is how many segments, beyond three times the live data, make appends wait for the cleaner. See
+	// measureLocked.
 	crowd = 2 * slack
-	// prepareAgain is how soon a segment that found no space is tried again.
+	// prepareAgain is the retry interval for preparing a segment when there is no space.
 	prepareAgain = 100 * time.Millisecond
 )
 
-// segmentBytesLocked is how large the next segment should be: large enough
-// that there are few, small enough that they are freed one by one.
+// segmentBytesLocked returns the size for the next segment. It is large enough to keep the number of files low, and
+// small enough that space is freed gradually.
 func (l *Log) segmentBytesLocked() int64 {
 	var total int64
 	for _, s := range l.table.segs {
@@ -39,15 +36,15 @@ func (l *Log) segmentBytesLocked() int64 {
 	return blocks(min(max(n, l.o.MinSegment), l.o.MaxSegment))
 }
 
-// measureLocked finds out whether appends have to wait for the cleaner. It
-// always has something to free then, for what it calls waste is less.
+// measureLocked decides whether appends must stall for the cleaner. The cleaner's own threshold is lower, so during a
+// stall it always has something to free.
 func (l *Log) measureLocked() {
 	total, live := l.table.spread()
 	l.crowded = total > 3*live+crowd*l.segmentBytesLocked()
 	l.changed.Broadcast()
 }
 
-// prepare makes segments ahead and disposes of those that are free.
+// prepare creates segments ahead of time and deletes surplus free ones.
 func (l *Log) prepare() {
 	defer l.bg.Done()
 	l.mu.Lock()
@@ -57,7 +54,7 @@ func (l *Log) prepare() {
 			return
 		}
 		var err error
-		unusable := len(l.released) > 0 && !l.reusableLocked(l.released[0]) // they are the oldest
+		unusable := len(l.released) > 0 && !l.reusableLocked(l.released[0]) // the oldest comes first
 		switch {
 		case !unusable && l.ready == nil && (!l.noSpace || l.due || len(l.released) > 0 && !l.tried):
 			l.due, l.tried = false, l.noSpace
@@ -66,7 +63,7 @@ func (l *Log) prepare() {
 			s := l.released[0]
 			l.released = l.released[1:]
 			l.mu.Unlock()
-			// The name may come back after a crash: it is known to be old.
+			// The directory is not synced. If the file reappears after a crash, recovery sees that it is obsolete.
 			err = errors.Join(s.close(), l.store.fs.Remove(s.path))
 			l.mu.Lock()
 			l.changed.Broadcast()
@@ -80,7 +77,7 @@ func (l *Log) prepare() {
 	}
 }
 
-// prepareNextLocked makes the segment that is written next.
+// prepareNextLocked creates the next segment, or reuses a free one.
 func (l *Log) prepareNextLocked() error {
 	want := l.segmentBytesLocked()
 	number := l.table.segs[len(l.table.segs)-1].number + 1
@@ -109,8 +106,8 @@ func (l *Log) prepareNextLocked() error {
 	}
 	l.mu.Lock()
 	if err != nil {
-		// The segment that is being written still has room: appends go on until it
-		// is full. Then they wait, and whoever watches the disk says for how long.
+		// Appends continue in the current segment until it is full. Then they block, and the caller's watchdog limits
+		// that wait.
 		if vfs.NoSpace(err) || vfs.NoDescriptors(err) {
 			if !l.noSpace {
 				l.o.Logger.Warn("a log segment cannot be prepared now, the log goes on in the one it has", "error", err)
@@ -145,8 +142,8 @@ func (l *Log) clean() {
 			return
 		}
 		l.cleanDue, l.cleaning = false, true
-		// A cut may be on its way, in what is being written or behind it, and
-		// nothing may come after it: what it takes is not carried, but freed.
+		// A truncation may be queued or being written. Wait for it, so that the entries it removes are freed and not
+		// relocated.
 		pending := len(l.queue) > 0 || l.writing || l.crowded
 		l.mu.Unlock()
 		var err error
@@ -160,14 +157,14 @@ func (l *Log) clean() {
 		}
 		if err != nil && !errors.Is(err, ErrClosed) {
 			l.mu.Lock()
-			l.failLocked(err) // or has failed already
+			l.failLocked(err) // no effect if the log has already failed
 			return
 		}
 	}
 }
 
-// release takes the oldest segments out of the log if nothing in them is
-// needed. That they are not is on disk before anything happens to them.
+// release removes the oldest segments from the log if they have no live records. That fact is durable before the
+// files are reused or deleted.
 func (l *Log) release() error {
 	l.mu.Lock()
 	var gone []*segment
@@ -192,10 +189,9 @@ func (l *Log) release() error {
 	return nil
 }
 
-// carry moves some of what lives in the oldest segment into the newest, if the
-// log takes more disk than what lives justifies, or if it is hardly anything.
-// Each byte is moved for at least one that becomes free, so the work is bounded
-// by what is appended.
+// relocate copies some live records from the oldest segment to the newest. It does so if the log uses much more disk
+// than its live data, if little of that segment is live, or for Rewrite. Outside Rewrite each copied byte frees at
+// least one, so the work is bounded by the bytes appended.
 func (l *Log) carry() (more bool, err error) {
 	type item struct {
 		group uint32
@@ -244,9 +240,8 @@ func (l *Log) carry() (more bool, err error) {
 	}
 	moved := len(b.buf)
 	for i, it := range items {
-		// It may have been deleted while it was read, and written again. What is
-		// still to be deleted stays: behind a cut that is on its way it would
-		// come back.
+		// The entry may have been deleted and rewritten while it was being read. Also skip groups with a truncation
+		// in flight: a copy after the truncation record would resurrect the entry.
 		g := l.table.group(it.group)
 		_, p, ok := l.table.find(it.group, it.index)
 		if !ok || p != it.place || g.cutting > 0 || payloads[i] == nil {
@@ -257,7 +252,7 @@ func (l *Log) carry() (more bool, err error) {
 		finishEntry(b.buf, at)
 	}
 	for k, r := range l.table.keys {
-		// The newest value, which may be on its way already.
+		// Write the newest value, which may itself still be in flight.
 		if r.size != 0 && r.seg == number && r.value != nil {
 			b.buf = appendSet(b.buf, k, r.value)
 		}

@@ -31,7 +31,7 @@ func (m model) clone() model {
 	c := m
 	c.gens = make(map[uint64]uint64, len(m.gens))
 	for i, g := range m.gens {
-		if i+200 > m.first { // a cut that comes back may show these
+		if i+200 > m.first { // an undone truncation may expose these
 			c.gens[i] = g
 		}
 	}
@@ -92,8 +92,8 @@ func seen(l *Log, group uint32) (model, error) {
 	return m, nil
 }
 
-// is says what is different in m from what it should be. front says that a cut
-// of the front may have come back.
+// is describes how m differs from the expected state. front means that a truncation of the front may have been
+// undone.
 func (m *model) is(want *model, front bool) error {
 	if m.last != want.last || m.version != want.version {
 		return fmt.Errorf("last is %d and the records' version %d, want %d and %d", m.last, m.version, want.last, want.version)
@@ -154,11 +154,10 @@ func (c *nthCut) taken() *vfs.MemFS {
 	return c.clone
 }
 
-// TestCrash writes three groups' logs and records at once and, at hundreds of
-// points inside writes, syncs, renames and removals, looks at what a power cut
-// there leaves: everything acknowledged, of what was on its way all or nothing.
-// Then it cuts the power again in the middle of that recovery, and once more
-// after the recovered log was written to: what a recovery has shown stays.
+// TestCrash writes three groups' logs and records concurrently. At hundreds of points inside writes, syncs, renames
+// and removals, it checks what a power failure leaves: everything acknowledged, and all or nothing of what was in
+// flight. Then the power fails again during that recovery, and once more after the recovered log was written to.
+// Whatever a recovery has returned must survive.
 func TestCrash(t *testing.T) {
 	points := 500
 	if testing.Short() {
@@ -178,7 +177,7 @@ func testCrash(t *testing.T, points int, small Options) {
 	seed := testutil.Seed(t)
 	const groups = 3
 	mem := vfs.NewCrashableMem()
-	type pair struct{ now, next model } // acknowledged, and with what is on its way
+	type pair struct{ now, next model } // acknowledged, and including what is in flight
 	var mu sync.Mutex
 	models := make([]pair, groups+1)
 	for g := range models {
@@ -248,7 +247,7 @@ func testCrash(t *testing.T, points int, small Options) {
 		clone, percent := cut(mem, rng)
 		name := fmt.Sprintf("crash %d (%d%% of unsynced data kept)", n, percent)
 
-		// A second cut somewhere in the recovery from the first.
+		// A second power failure during the recovery from the first.
 		second := &nthCut{mem: clone, at: rng.IntN(14), rng: rand.New(rand.NewPCG(seed, uint64(n)))}
 		l := begin(name, hooked(clone, second.hook), Options{MinSegment: small.MinSegment, MaxSegment: small.MaxSegment, Keys: small.Keys, Existing: true})
 		if l == nil {
@@ -411,7 +410,7 @@ func tornImage(t *testing.T) image {
 	for range 1000 {
 		mem := vfs.NewCrashableMem()
 		l := open(t, mem, small)
-		put(t, l, 1, 1, 1, 3*block) // the first segment has no room for it
+		put(t, l, 1, 1, 1, 3*block) // it does not fit in the first segment
 		put(t, l, 1, 2, 1, 5*block) // nor the second for this
 		prepared(l)
 		m := imageOf(t, mem)

@@ -180,7 +180,7 @@ func TestFlippedBits(t *testing.T) {
 	}
 }
 
-// What is missing is missed; what does not belong is refused.
+// Missing segments are detected, and foreign ones are rejected.
 func TestForeignFiles(t *testing.T) {
 	m := built(t)
 	all := m.batches(t)
@@ -228,7 +228,7 @@ func TestForeignFiles(t *testing.T) {
 	if err := tryOpen(m.with(tempName, put).fs(t)); err != nil {
 		t.Errorf("a file that was being made: %v", err)
 	}
-	// What systems, editors and people leave lying about is nobody's log.
+	// Stray files of operating systems, editors and people are not part of the log.
 	for _, name := range []string{".DS_Store", "._0000000001.seg", "Thumbs.db", "desktop.ini", "lost+found", high + "~", "." + high + ".swp", high + ".bak", "photo.jpg"} {
 		var said bytes.Buffer
 		fs := m.with(name, put).fs(t)
@@ -340,8 +340,8 @@ func TestTornTailStaysCut(t *testing.T) {
 	}
 }
 
-// What an earlier life of a segment left in the file is not read, although its
-// checksums were right once: not even if the numbers would fit.
+// The old contents of a recycled file are not read, although their checksums were once valid, even if the batch
+// numbers fit.
 func TestOldBytesAreNothing(t *testing.T) {
 	m := built(t)
 	all := m.batches(t)

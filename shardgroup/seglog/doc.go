@@ -1,23 +1,20 @@
-// Package seglog is the log of one node: append-only, synced, in segment files
-// that are written over again and again, and shared by all Raft groups of the
-// node, so that groups which write at the same moment share one fsync.
+// Package seglog is the write-ahead log of one node. It is append-only, synced, and stored in segment files that are
+// recycled. All Raft groups of the node share it, so groups that write at the same time share one fsync.
 //
-// It keeps two things per group: entries, numbered without a hole and cut at
-// the front and at the back; and a few small records under keys, changed
-// several at once. What the bytes mean is its user's.
+// It stores two things per group: entries, which are numbered without gaps and can be truncated at either end, and a
+// few small keyed records, which can be updated together atomically. The contents are opaque to this package.
 //
-// Life of an append: Append checks that it goes on where the group's log ends
-// and encodes the entries into the batch that collects; one of those who wait
-// writes the batch and syncs it; what was written is applied to the table in
-// memory; all of its appenders return. While a sync runs the next batch
-// collects. An append that comes alone writes at once, on its own goroutine.
+// Life of an append: Append checks that the entries continue the group's log, and encodes them into the open batch.
+// One of the waiting goroutines writes and syncs the batch and applies it to the in-memory table. Then all of its
+// appenders return. During a sync the next batch accumulates. An append without contention writes at once, on its own
+// goroutine.
 //
-// Life of a segment: prepared ahead (zeros written, or a segment that is free),
-// written until it is full, and free again once nothing older is needed. Few
-// old entries do not keep a segment: they are carried forward into new ones.
+// Life of a segment: it is prepared ahead of time (zero-filled, or recycled), written until it is full, and freed
+// once neither it nor an older segment has live records. A few old entries do not retain a segment: the cleaner
+// relocates them to the newest one.
 //
-// After a failed write or sync nothing is known about the disk: the log is
-// broken for good, Options.Fatal is told, and the process has to end.
+// A failed write or sync leaves the disk in an unknown state. The log then fails permanently and calls Options.Fatal,
+// and the process must exit.
 //
-// See the DESIGN.md of package shardgroup for the crash argument.
+// The comment on Log has the crash argument. The DESIGN.md of package shardgroup has the details.
 package seglog

@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// Key names a small record.
+// Key identifies a small keyed record.
 type Key struct {
 	Kind  byte
 	Group uint32
@@ -27,10 +27,10 @@ type Change struct {
 	Value []byte
 }
 
-// Entries are what Append takes: they write themselves into the batch.
+// Entries is the input of Append. The entries encode themselves directly into the batch.
 type Entries interface {
 	Len() int
-	// Size is about how many bytes entry i has; it only avoids growing.
+	// Size estimates the size of entry i, to preallocate the batch.
 	Size(i int) int
 	// AppendTo appends entry i to b.
 	AppendTo(b []byte, i int) []byte
@@ -41,21 +41,17 @@ const DefaultMaxSegment = 16 << 20
 
 // Options of a Log. The zero value works.
 type Options struct {
-	// MinSegment and MaxSegment are the smallest and the largest size of a
-	// segment file, in bytes; in between it is about an eighth of the log.
-	// Small ones are freed sooner and cost more switches. Zero means 1 MiB and
-	// 16 MiB.
+	// MinSegment and MaxSegment bound the size of a segment file, in bytes. Between them it is a sixteenth to an
+	// eighth of the log. Small segments are freed sooner but cost more switches. Zero means 1 MiB and 16 MiB.
 	MinSegment, MaxSegment int64
-	// Existing says that the log was opened before: an empty directory is then
-	// damage, not a new log.
+	// Existing means that the log was opened before, so an empty directory is corruption and not a new log.
 	Existing bool
-	// Owner is written into every segment, and one of another owner is refused.
-	// Zero: nobody's.
+	// Owner is written into every segment. Open rejects a segment of another owner. Zero means no owner.
 	Owner uint32
-	// Keys encrypt new segments, and decrypt those that are encrypted. Nil: none is.
+	// Keys encrypt new segments and decrypt existing ones. Nil disables encryption.
 	Keys *crypt.Keyring
-	// Fatal is called once when a write or a sync failed. It must not call the
-	// Log. May be nil: every later call answers the error anyway.
+	// Fatal is called once when a write or a sync has failed. It must not call the Log. May be nil, because every
+	// later write returns the error anyway.
 	Fatal  func(error)
 	Logger hclog.Logger // nil: none
 }
@@ -70,87 +66,106 @@ func (o Options) withDefaults() Options {
 }
 
 var (
-	// ErrNotFound: the log holds no such entry.
+	// ErrNotFound: the log has no such entry.
 	ErrNotFound = errors.New("seglog: no such entry")
 	// ErrClosed: the log was closed.
 	ErrClosed = errors.New("seglog: closed")
-	// ErrGap: entries would not go on where the group's log ends.
+	// ErrGap: the entries do not continue the group's log.
 	ErrGap = errors.New("seglog: entries do not follow the log")
-	// ErrTooLarge: past a limit; nothing was written.
+	// ErrTooLarge: a size limit was exceeded; nothing was written.
 	ErrTooLarge = errors.New("seglog: too large")
 )
 
 const (
-	// maxBatch is how much goes into one write if more than one append waits.
+	// maxBatch bounds a batch that combines several appends.
 	maxBatch = 4 << 20
 	// maxAppend bounds one call.
 	maxAppend = 512 << 20
-	// maxValue bounds a record under a key: they are kept in memory.
+	// maxValue bounds a keyed record, because those are kept in memory.
 	maxValue = 1 << 20
-	// keepBuffer is how large a batch's buffer may be to be used again.
+	// keepBuffer is the largest batch buffer that is reused.
 	keepBuffer = 1 << 20
 )
 
-// Log is the log of a node.
+// Log is the write-ahead log that all groups of a node share.
 //
-// One of the goroutines that wait is the writer: it takes the oldest batch,
-// writes and syncs it without mu, applies it, and hands the role on. Whoever
-// comes while nobody writes takes the role itself.
+// A log per group would need an fsync per group. A general storage engine would write every entry twice, and a
+// growing file makes each fsync write metadata too. So Log commits all groups together into preallocated segments:
 //
-// Invariant: a batch is written only when every batch before it is on disk.
+//  1. An appender encodes its records into the newest batch in the queue.
+//  2. If no goroutine has the writer role, the appender takes it. Otherwise it waits.
+//  3. The writer takes the oldest batch, and writes and syncs it without holding mu.
+//  4. The writer applies the batch to the table, with the code that recovery uses, and wakes the batch's waiters.
+//  5. When its own batch is durable, the writer passes the role to a waiter.
+//
+// Two background goroutines prepare the next segment (prepare) and free old ones (clean).
+//
+// Crash safety rests on these invariants:
+//
+//   - A batch is written only when all earlier batches are durable. So only the last batch can be torn, and recovery
+//     discards it. A bad batch that is followed by a later one is corruption, and Open fails.
+//   - Batches occupy whole blocks, so a new batch never touches a block with acknowledged data.
+//   - Batch checksums are seeded with the segment's number and a random salt. So neither the old contents of a
+//     recycled file nor user data can pass for a batch.
+//   - Every batch names the oldest segment that is still needed. A segment is recycled or deleted only after a batch
+//     that excludes it is durable.
+//   - A truncation record follows every copy of the entries that it removes, and segments are freed oldest first. So
+//     a durable truncation is never undone.
+//   - Recovery rewrites and syncs the last intact batch, which may exist only in the page cache. It then starts a new
+//     segment, whose first batch takes the number of the discarded one. So what recovery accepted survives a later
+//     crash, and what it discarded cannot return.
 type Log struct {
 	o     Options
 	store store
 
 	mu        sync.Mutex
-	changed   *sync.Cond // with mu: for the background goroutines and Close
+	changed   *sync.Cond // uses mu; for the background goroutines and Close
 	table     *table     // guarded by mu
 	queue     []*batch   // guarded by mu; oldest first
-	writing   bool       // guarded by mu; somebody has the writer's role
-	number    uint64     // guarded by mu; of the next batch that is taken
-	err       error      // guarded by mu; the log is broken
-	closing   bool       // guarded by mu; nothing new is taken
-	abandoned bool       // guarded by mu; err is no news
-	stop      bool       // guarded by mu; the background goroutines end
-	idle      []*waiter  // guarded by mu; to be used again
-	spare     []*batch   // guarded by mu; to be used again
+	writing   bool       // guarded by mu; a goroutine has the writer role
+	number    uint64     // guarded by mu; of the next batch to be written
+	err       error      // guarded by mu; set when the log has failed
+	closing   bool       // guarded by mu; no more writes are accepted
+	abandoned bool       // guarded by mu; Close does not report err
+	stop      bool       // guarded by mu; the background goroutines must exit
+	idle      []*waiter  // guarded by mu; free list
+	spare     []*batch   // guarded by mu; free list
 
-	// Segments beside those of the table.
-	ready    *segment    // guarded by mu; prepared, the next one; nil: not yet
+	// Segments that are not in the table, and the state of the background goroutines.
+	ready    *segment    // guarded by mu; the prepared next segment, or nil
 	hurry    bool        // guarded by mu; the writer waits for ready
-	noSpace  bool        // guarded by mu; preparing failed for want of space or descriptors
-	due      bool        // guarded by mu; it is time to try again
-	tried    bool        // guarded by mu; and segments that were free did not help
+	noSpace  bool        // guarded by mu; preparing failed for lack of space or descriptors
+	due      bool        // guarded by mu; it is time to retry
+	tried    bool        // guarded by mu; reusing a free segment failed too
 	again    *time.Timer // sets due
-	released []*segment  // guarded by mu; not needed any more, and the disk knows
-	cleaning bool        // guarded by mu; clean is at work
+	released []*segment  // guarded by mu; free, and durably recorded as such
+	cleaning bool        // guarded by mu; clean is running
 	cleanDue bool        // guarded by mu
 	crowded  bool        // guarded by mu; appends wait for clean
 	stale    uint64      // guarded by mu; segments up to this number are emptied and deleted (Rewrite)
 
-	sealed []byte // the writer's; to be used again
+	sealed []byte // the writer's reusable buffer for encryption
 
 	stats Metrics // guarded by mu
 
 	bg    sync.WaitGroup
-	later sync.WaitGroup // appends that nobody waits for
+	later sync.WaitGroup // the goroutines of AppendAsync
 }
 
-// batch is what is written at once.
+// batch is the unit of one write and one sync.
 type batch struct {
-	buf     []byte // room for the header, then records
+	buf     []byte // space for the header, then the records
 	waiters []*waiter
 }
 
 // waiter is a goroutine that waits for its batch.
 type waiter struct {
-	wake chan bool // true: take the writer's role; false: err tells
+	wake chan bool // true: take the writer role; false: done, see err
 	err  error
 }
 
-// Append adds entries to a group's log, from index first on, and returns when
-// they are on disk. They must follow the last one; an empty log begins
-// anywhere.
+// Append adds entries to a group's log, starting at index first, and returns when they are durable. They must follow
+// the last entry. An empty log may start at any index.
 func (l *Log) Append(group uint32, first uint64, e Entries) error {
 	if e.Len() == 0 {
 		return nil
@@ -162,10 +177,9 @@ func (l *Log) Append(group uint32, first uint64, e Entries) error {
 	return l.waitLocked(b)
 }
 
-// AppendLater is Append that does not wait: done is called once, on a
-// goroutine of its own, when the entries are on disk or never will be. Until
-// then they are counted in Bounds, and Read does not find them. An error says
-// that nothing was taken, and done is not called.
+// AppendAsync is Append without waiting. done is called once, on its own goroutine, when the entries are durable or
+// the write has failed. Until then Bounds includes them, but Read does not find them. If AppendAsync returns an
+// error, nothing was appended and done is not called.
 func (l *Log) AppendLater(group uint32, first uint64, e Entries, done func(error)) error {
 	if e.Len() == 0 {
 		return errors.New("seglog: nothing to append")
@@ -184,7 +198,7 @@ func (l *Log) AppendLater(group uint32, first uint64, e Entries, done func(error
 	return nil
 }
 
-// enqueue encodes entries into a batch. Unless it fails it returns with mu.
+// enqueue encodes entries into a batch. On success it returns with mu held.
 func (l *Log) enqueue(group uint32, first uint64, e Entries) (*batch, error) {
 	n, size := e.Len(), 0
 	for i := range n {
@@ -217,8 +231,8 @@ func (l *Log) enqueue(group uint32, first uint64, e Entries) (*batch, error) {
 	return b, nil
 }
 
-// awaitRoomLocked waits for the cleaner while it is too far behind. Only
-// entries wait: everything else is small, and the cleaner's own way.
+// awaitCleanerLocked stalls while the cleaner is too far behind. Only entries stall. Other records are small, and the
+// cleaner needs them to make progress.
 func (l *Log) awaitRoomLocked() {
 	if !l.crowded {
 		return
@@ -230,9 +244,8 @@ func (l *Log) awaitRoomLocked() {
 	l.stats.CrowdedSeconds += time.Since(begun).Seconds()
 }
 
-// CutFront removes a group's entries up to last. It does not wait: after a
-// crash they may be there again, until something that was asked for later is
-// on disk.
+// TruncateFront removes a group's entries up to last. It does not wait for the disk. The entries may reappear after a
+// crash, unless a later operation has become durable.
 func (l *Log) CutFront(group uint32, last uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -251,14 +264,13 @@ func (l *Log) CutFront(group uint32, last uint64) error {
 	} else {
 		g.first = last + 1
 	}
-	// So that the space comes back although nothing more may be written.
+	// Wake the cleaner, so that the space is freed even if nothing more is written.
 	l.cleanDue = true
 	l.changed.Broadcast()
 	return nil
 }
 
-// CutBack removes a group's entries from index first on, and returns when that
-// is on disk.
+// TruncateBack removes a group's entries from index first on, and returns when that is durable.
 func (l *Log) CutBack(group uint32, first uint64) error {
 	l.mu.Lock()
 	g := l.table.groups[group]
@@ -281,8 +293,7 @@ func (l *Log) CutBack(group uint32, first uint64) error {
 	return l.waitLocked(b)
 }
 
-// Update changes records, all or none of them, and returns when that is on
-// disk.
+// Update changes keyed records atomically, and returns when that is durable.
 func (l *Log) Update(changes ...Change) error {
 	size := 0
 	for _, c := range changes {
@@ -320,7 +331,7 @@ func (l *Log) changeLocked(b *batch, c Change) {
 	b.buf = appendSet(b.buf, c.Key, c.Value)
 }
 
-// Get is the record under a key; nil if there is none. It must not be changed.
+// Get returns the record under a key, or nil. The caller must not modify it.
 func (l *Log) Get(k Key) []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -330,7 +341,7 @@ func (l *Log) Get(k Key) []byte {
 	return nil
 }
 
-// Groups are the groups that have a record of a kind, in order.
+// Groups returns the groups that have a record of the given kind, in ascending order.
 func (l *Log) Groups(kind byte) []uint32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -344,8 +355,7 @@ func (l *Log) Groups(kind byte) []uint32 {
 	return ids
 }
 
-// Bounds are the first and the last index of a group's log; 0 and 0 if it is
-// empty.
+// Bounds returns the first and last index of a group's log, or 0 and 0 if it is empty.
 func (l *Log) Bounds(group uint32) (first, last uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -356,7 +366,7 @@ func (l *Log) Bounds(group uint32) (first, last uint64) {
 	return g.first, g.last
 }
 
-// Used is how much disk the segments take that hold something.
+// Used returns the total size of the segments in use.
 func (l *Log) Used() (bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -366,24 +376,23 @@ func (l *Log) Used() (bytes int64) {
 	return bytes
 }
 
-// Recent is the index from which on all entries of a group lie in the newest
-// bytes of the log, as it lies on disk; one above the last if none does. What
-// is below keeps older segments.
+// Recent returns the lowest index from which all of a group's entries are within the newest bytes of the log on disk.
+// It returns the last index plus one if none is. Entries below that index retain older segments.
 func (l *Log) Recent(group uint32, bytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.table.recent(group, bytes)
 }
 
-// Short is the index from which on a group's entries have no more than bytes
-// together; one above the last if the last has more.
+// SuffixWithin returns the first index of the longest suffix of a group's log that has at most the given bytes. It
+// returns the last index plus one if the last entry is larger.
 func (l *Log) Short(group uint32, bytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.table.short(group, bytes)
 }
 
-// Read reads an entry. The bytes are the caller's.
+// Read reads an entry. The caller owns the returned bytes.
 func (l *Log) Read(group uint32, index uint64) ([]byte, error) {
 	l.mu.Lock()
 	if l.closing {
@@ -402,7 +411,7 @@ func (l *Log) Read(group uint32, index uint64) ([]byte, error) {
 	if ok {
 		return b, nil
 	}
-	// Its segment went. Either it was deleted, or it was carried forward.
+	// The segment was freed meanwhile, so the entry was deleted or relocated.
 	l.mu.Lock()
 	again, _, ok := l.table.find(group, index)
 	l.mu.Unlock()
@@ -412,7 +421,7 @@ func (l *Log) Read(group uint32, index uint64) ([]byte, error) {
 	return l.Read(group, index)
 }
 
-// collectLocked is the batch that collects, with room for size bytes.
+// collectLocked returns the open batch, with capacity for size more bytes.
 func (l *Log) collectLocked(size int) (*batch, error) {
 	if l.err != nil {
 		return nil, l.err
@@ -440,7 +449,7 @@ func (l *Log) batchLocked(size int) *batch {
 	return b
 }
 
-// waitLocked returns when b is on disk, without mu.
+// waitLocked waits until b is durable. It releases mu.
 func (l *Log) waitLocked(b *batch) error {
 	w := l.joinLocked(b)
 	if w == nil {
@@ -450,7 +459,7 @@ func (l *Log) waitLocked(b *batch) error {
 	return l.wait(b, w)
 }
 
-// joinLocked makes somebody wait for b. Nil: who waits has the writer's role.
+// joinLocked registers a waiter for b. It returns nil if the caller got the writer role instead.
 func (l *Log) joinLocked(b *batch) (w *waiter) {
 	if !l.writing {
 		l.writing = true
@@ -465,7 +474,7 @@ func (l *Log) joinLocked(b *batch) (w *waiter) {
 	return w
 }
 
-// wait is the rest of waitLocked, for who has joined.
+// wait waits until b is durable, given the result of joinLocked. The caller must not hold mu.
 func (l *Log) wait(b *batch, w *waiter) error {
 	if w == nil {
 		l.mu.Lock()
@@ -483,15 +492,15 @@ func (l *Log) wait(b *batch, w *waiter) error {
 	return err
 }
 
-// writeLocked is the writer's role until own is on disk. It begins with mu and
-// the role and ends without.
+// writeLocked writes batches until own is durable. The caller holds mu and the writer role, and writeLocked releases
+// both.
 func (l *Log) writeLocked(own *batch) error {
 	for {
-		// Whoever is ready to append now may do so first: one sync for all.
+		// Yield, so that runnable appenders can join the batch and share its sync.
 		l.mu.Unlock()
 		runtime.Gosched()
 		l.mu.Lock()
-		if l.err != nil { // the batches were told
+		if l.err != nil { // the waiters have been notified
 			err := l.err
 			l.writing = false
 			l.changed.Broadcast()
@@ -510,7 +519,7 @@ func (l *Log) writeLocked(own *batch) error {
 			w.wake <- false
 		}
 		done := b == own
-		if cap(b.buf) <= keepBuffer && len(l.spare) < 2 { // one is written while one collects
+		if cap(b.buf) <= keepBuffer && len(l.spare) < 2 { // one is written while another accumulates
 			clear(b.waiters)
 			b.waiters, b.buf = b.waiters[:0], b.buf[:0]
 			l.spare = append(l.spare, b)
@@ -524,8 +533,7 @@ func (l *Log) writeLocked(own *batch) error {
 	return nil
 }
 
-// handOnLocked gives the writer's role to one who waits, the last to be woken
-// and so the first to run.
+// handOnLocked passes the writer role to a waiter. That waiter is woken last, so the runtime runs it first.
 func (l *Log) handOnLocked() {
 	for _, b := range l.queue {
 		if n := len(b.waiters); n > 0 {
@@ -541,8 +549,7 @@ func (l *Log) handOnLocked() {
 	}
 }
 
-// writeBatchLocked writes, syncs and applies a batch. Only the writer calls
-// it; mu is not held while the disk works.
+// writeBatchLocked writes, syncs and applies a batch. Only the writer calls it. It releases mu during disk I/O.
 func (l *Log) writeBatchLocked(b *batch) error {
 	n := len(b.buf)
 	if l.store.keys != nil {
@@ -550,7 +557,7 @@ func (l *Log) writeBatchLocked(b *batch) error {
 	}
 	size := blocks(int64(n))
 	seg := l.table.segs[len(l.table.segs)-1]
-	// A batch that is larger than a segment grows one that is empty.
+	// A batch that is larger than a segment goes into an empty one and extends the file.
 	if (seg.end+size > seg.bytes || seg.number <= l.stale && l.ready != nil) && seg.end > block {
 		var err error
 		if seg, err = l.switchLocked(); err != nil {
@@ -603,7 +610,7 @@ func (l *Log) writeBatchLocked(b *batch) error {
 
 var noBytes [block]byte
 
-// switchLocked goes on to the next segment.
+// switchLocked switches to the prepared segment, and waits for it if necessary.
 func (l *Log) switchLocked() (*segment, error) {
 	for l.ready == nil && l.err == nil {
 		l.hurry = true
@@ -619,11 +626,11 @@ func (l *Log) switchLocked() (*segment, error) {
 	l.table.segs = append(l.table.segs, seg)
 	l.stats.Switches++
 	l.cleanDue = true
-	l.measureLocked() // also wakes who prepares the next
+	l.measureLocked() // also wakes prepare
 	return seg, nil
 }
 
-// failLocked breaks the log for good, wakes everybody, and lets go of mu.
+// failLocked fails the log permanently, wakes all waiters and releases mu.
 func (l *Log) failLocked(err error) {
 	first := l.err == nil
 	if first {
@@ -636,7 +643,7 @@ func (l *Log) failLocked(err error) {
 	}
 }
 
-// dropQueueLocked tells everybody that the log is broken.
+// dropQueueLocked fails all queued batches with l.err.
 func (l *Log) dropQueueLocked() {
 	for _, b := range l.queue {
 		for _, w := range b.waiters {
@@ -648,7 +655,7 @@ func (l *Log) dropQueueLocked() {
 	l.changed.Broadcast()
 }
 
-// barrier returns when everything that was asked for before is on disk.
+// barrier waits until all earlier operations are durable.
 func (l *Log) barrier() error {
 	l.mu.Lock()
 	b, err := l.collectLocked(0)
@@ -659,8 +666,7 @@ func (l *Log) barrier() error {
 	return l.waitLocked(b)
 }
 
-// Abandon breaks the log, so that nothing is written any more. Close may be
-// called then.
+// Abandon fails the log, so that nothing more is written. Close may still be called.
 func (l *Log) Abandon() {
 	l.mu.Lock()
 	l.abandoned = true
@@ -671,7 +677,7 @@ func (l *Log) Abandon() {
 	l.mu.Unlock()
 }
 
-// Close ends the log. What was asked for is on disk when it returns.
+// Close closes the log. All earlier operations are durable when it returns.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if l.closing {
@@ -683,8 +689,7 @@ func (l *Log) Close() error {
 	for l.writing {
 		l.changed.Wait()
 	}
-	// A last batch: with it, damage to any batch before is told from one that
-	// was torn.
+	// Write a final empty batch, so that recovery can tell corruption of any earlier batch from a torn write.
 	err := l.err
 	if err == nil {
 		l.writing = true
@@ -692,7 +697,7 @@ func (l *Log) Close() error {
 		l.mu.Lock()
 	}
 	if l.abandoned {
-		err = nil // everybody knows
+		err = nil // the caller already knows
 	}
 	l.stop = true
 	l.changed.Broadcast()

@@ -127,7 +127,7 @@ func TestLogKeeps(t *testing.T) {
 		l = open(t, fs, Options{MinSegment: 2 * block, MaxSegment: 6 * block, Existing: true})
 		look()
 	}
-	// Cut both ends, go on, and look again after each opening.
+	// Truncate both ends, append, and check again after each reopen.
 	if err := errors.Join(l.CutFront(1, 4), l.CutBack(1, 9), l.CutFront(2, 102), l.CutFront(7, 7), l.CutBack(7, 7), l.CutBack(2, 1)); err != nil {
 		t.Fatal(err)
 	}
@@ -316,8 +316,7 @@ func TestSegmentsComeAround(t *testing.T) {
 	shut(t, l)
 }
 
-// A cut that nobody waits for reaches the disk although nothing more is
-// written, and what it frees is free.
+// An asynchronous truncation reaches the disk and frees its segments even if nothing more is written.
 func TestCutFreesIdleLog(t *testing.T) {
 	l := open(t, vfs.NewMem(), small)
 	defer shut(t, l)
@@ -335,8 +334,8 @@ func TestCutFreesIdleLog(t *testing.T) {
 	}
 }
 
-// So does one that an append takes along before the cleaner looks, although a
-// record in the oldest segment is still needed: what is left is no waste.
+// So does one that an append flushes before the cleaner runs, although a record in the oldest segment is still live:
+// the remainder is below the cleaner's threshold.
 func TestCutWithAppendFreesIdleLog(t *testing.T) {
 	for range 100 {
 		l := open(t, vfs.NewMem(), small)
@@ -464,7 +463,7 @@ func (g *readGate) MaybeError(op errorfs.Op) error {
 
 func (*readGate) String() string { return "read" }
 
-// An entry that is replaced while it is carried forward stays replaced.
+// An entry that is replaced while it is being relocated stays replaced.
 func TestCarryMeetsCut(t *testing.T) {
 	mem := vfs.NewMem()
 	g := &readGate{began: make(chan struct{}), open: make(chan struct{})}
@@ -567,12 +566,11 @@ func TestAppendsWaitForCleaner(t *testing.T) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		total, live := l.table.spread()
-		// What was on its way when the log became crowded is in two segments at
-		// most, the cuts behind it have lessened what lives, and records do not
-		// wait.
+		// What was in flight when the stall began is in at most two segments, later truncations have reduced the live
+		// data, and keyed records do not stall.
 		return total > 3*(live+writers*block)+(crowd+2)*small.MaxSegment+updates*block
 	}
-	for range updates { // each is written behind what was on its way
+	for range updates { // each is written after what was in flight
 		if err := l.Update(Change{Key{1, 1}, []byte("not held up")}); err != nil {
 			t.Fatal(err)
 		}

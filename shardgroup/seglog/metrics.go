@@ -2,16 +2,16 @@ package seglog
 
 // Metrics of a Log since it was opened.
 type Metrics struct {
-	DiskBytes int64 // of all files, those that are prepared or free included
-	LiveBytes int64 // of entries and records that are needed
-	Free      int   // files that are prepared, or wait to be used again
+	DiskBytes int64 // of all files, including prepared and free ones
+	LiveBytes int64 // of live entries and keyed records
+	Free      int   // files that are prepared or await reuse
 
 	Appends      int64 // calls of Append
 	Batches      int64 // writes, each with one sync
 	WrittenBytes int64 // by batches, padding included
-	CarriedBytes int64 // of them, moved from old segments
+	CarriedBytes int64 // of those, copied from old segments
 	Switches     int64 // to another segment
-	Reused       int64 // segments that were free before
+	Reused       int64 // segments that were recycled
 
 	WriteSeconds   float64 // spent in writes and syncs
 	SlowestSeconds float64 // the slowest of them

@@ -11,34 +11,32 @@ import (
 //
 //	| header, one block | batch | batch | … | old bytes or zeros |
 //
-// The header, which keeps this form in all versions:
+// The header, which has this layout in all versions:
 //
 //	| magic "IDBSEGMT" | version u32 | owner u32 | segment u64 | salt u64 | crc u32 | 0… |
 //
-// owner is Options.Owner; zero in segments that were made without one.
-// An encrypted segment has version 2, and a header of package crypt follows this one (seal.go).
+// owner is Options.Owner, or zero in segments that were created without one. An encrypted segment has version 2, and
+// a header of package crypt follows this one (seal.go).
 //
-// A batch begins at a block and is padded to one with zeros:
+// A batch starts at a block boundary and is padded with zeros to the next:
 //
 //	| magic u32 | version u8 | 0 u24 | body length u32 | body crc u32 | number u64 | low u64 | header crc u32 | body… |
 //
-// number counts the batches of the whole log without a gap. low is the oldest
-// segment that is still needed. Checksums are CRC32C. Those of a batch go on
-// from the checksum of its segment's number and salt, so that what an earlier
-// life of the file left, or what a client has written into a document, is no
-// batch of this segment.
+// number counts the batches of the whole log without a gap. low is the oldest segment that is still needed. Checksums
+// are CRC32C. Those of a batch are seeded with the checksum of its segment's number and salt. So neither the earlier
+// contents of the file nor a client's document can pass for a batch of this segment.
 //
-// A body is a sequence of records, which happen together or not at all:
+// A body is a sequence of records, which take effect atomically:
 //
-//	| 1 entry   | group u32 | index u64 | length u32 | crc u32 | payload… |
-//	| 2 carried | the same: an entry from an older segment              |
-//	| 3 front   | group u32 | last u64 |    entries up to last are gone
-//	| 4 back    | group u32 | first u64 |   entries from first on are gone
-//	| 5 set     | kind u8 | group u32 | length u32 | value… |
-//	| 6 delete  | kind u8 | group u32 |
+//	| 1 entry     | group u32 | index u64 | length u32 | crc u32 | payload… |
+//	| 2 relocated | the same: an entry copied from an older segment       |
+//	| 3 front     | group u32 | last u64 |    removes the entries up to last
+//	| 4 back      | group u32 | first u64 |   removes the entries from first on
+//	| 5 set       | kind u8 | group u32 | length u32 | value… |
+//	| 6 delete    | kind u8 | group u32 |
 //
-// An entry's crc covers its group, index, length and payload, for reading it
-// alone. All integers are big-endian.
+// An entry's crc covers its group, index, length and payload, so that it can be read without its batch. All integers
+// are big-endian.
 const (
 	block         = 4096
 	segmentMagic  = "IDBSEGMT"
@@ -68,12 +66,11 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var (
-	// ErrDamaged: bytes that were on disk for sure are not as they were
-	// written, or are missing.
+	// ErrDamaged: data that was known to be durable is corrupt or missing.
 	ErrDamaged = errors.New("damaged")
 	// ErrNewer: written by a newer version of the program.
 	ErrNewer = errors.New("written by a newer version")
-	// ErrForeign: a segment was made by another owner's log.
+	// ErrForeign: a segment belongs to another owner's log.
 	ErrForeign = errors.New("another node's")
 )
 
@@ -101,7 +98,7 @@ func decodeSegmentHeader(b []byte) (owner uint32, number, salt uint64, err error
 	return binary.BigEndian.Uint32(b[12:]), binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint64(b[24:]), nil
 }
 
-// seedOf is where the checksums of a segment's batches begin.
+// seedOf returns the seed of the checksums of a segment's batches.
 func seedOf(number, salt uint64) uint32 {
 	var b [16]byte
 	binary.BigEndian.PutUint64(b[:], number)
@@ -109,7 +106,7 @@ func seedOf(number, salt uint64) uint32 {
 	return crc32.Checksum(b[:], castagnoli)
 }
 
-// header is a batch's.
+// header is the decoded header of a batch.
 type header struct {
 	length  uint32 // of the body
 	bodyCRC uint32
@@ -117,7 +114,7 @@ type header struct {
 	low     uint64
 }
 
-// size is what the batch takes in the file.
+// size returns the batch's size in the file, including padding.
 func (h *header) size() int64 { return blocks(batchHeader + int64(h.length)) }
 
 // blocks rounds up to whole blocks.
@@ -135,8 +132,7 @@ func sealBatch(b []byte, seed uint32, number, low uint64) {
 	binary.BigEndian.PutUint32(b[32:], crc32.Update(seed, castagnoli, b[:32]))
 }
 
-// decodeBatchHeader answers false for what is no header of a batch of this
-// segment, which is ordinary at the end of a log.
+// decodeBatchHeader returns false if b is not a batch header of this segment, which is normal at the end of the log.
 func decodeBatchHeader(b []byte, seed uint32) (h header, ok bool, err error) {
 	if len(b) < batchHeader || binary.BigEndian.Uint32(b) != batchMagic ||
 		binary.BigEndian.Uint32(b[32:]) != crc32.Update(seed, castagnoli, b[:32]) {
@@ -156,8 +152,8 @@ func decodeBatchHeader(b []byte, seed uint32) (h header, ok bool, err error) {
 	}, true, nil
 }
 
-// beginEntry appends the header of an entry whose payload the caller appends;
-// finishEntry completes it. The entry began at at.
+// beginEntry appends an entry's header. The caller appends the payload, and then calls finishEntry with the offset at
+// which the entry began.
 func beginEntry(b []byte, kind byte, group uint32, index uint64) []byte {
 	b = append(b, kind)
 	b = binary.BigEndian.AppendUint32(b, group)
@@ -176,7 +172,7 @@ func entryCRC(e []byte) uint32 {
 	return crc32.Update(crc32.Checksum(e[1:17], castagnoli), castagnoli, e[entryHeader:])
 }
 
-// checkEntry says whether e, header and payload, is the entry it should be.
+// checkEntry verifies the group, index, length and checksum of e, an entry with its header.
 func checkEntry(e []byte, group uint32, index uint64) error {
 	if (e[0] != recEntry && e[0] != recCarried) ||
 		binary.BigEndian.Uint32(e[1:]) != group || binary.BigEndian.Uint64(e[5:]) != index ||
@@ -209,8 +205,8 @@ type record struct {
 	group uint32
 	index uint64
 	key   Key
-	value []byte // of a set; shares the body's bytes
-	start []byte // of a set: what is authenticated with its value
+	value []byte // of a set; aliases the body
+	start []byte // of a set: the additional authenticated data of its value
 	size  uint32 // of an entry's payload
 	at    int    // where the record begins in the body
 	len   int
@@ -218,7 +214,7 @@ type record struct {
 
 var errBody = fmt.Errorf("a batch does not consist of records (%w)", ErrDamaged)
 
-// decodeRecord takes the record at body[at:] apart.
+// decodeRecord decodes the record at body[at:].
 func decodeRecord(body []byte, at int) (r record, err error) {
 	b := body[at:]
 	r = record{kind: b[0], at: at}

@@ -12,9 +12,8 @@ import (
 	"github.com/impossibledb/idb/fsm/vfs"
 )
 
-// Open opens the log in dir, or begins one. It takes what an earlier life left
-// for what it is only after syncing it: a process that was killed can leave a
-// batch that the next one reads and a power cut would take away.
+// Open recovers the log in dir, or creates one. It syncs the last batch before it relies on it: a killed process can
+// leave a batch in the page cache, which the next process reads but a power failure would lose.
 func Open(fs vfs.FS, dir string, o Options) (*Log, error) {
 	l := &Log{
 		o:     o.withDefaults(),
@@ -47,19 +46,19 @@ func (l *Log) open() error {
 	l.bg.Add(2)
 	go l.prepare()
 	go l.clean()
-	// The first batch of the new segment. With it on disk, what was cut off
-	// before it can never count again.
+	// Write the first batch of the new segment. Once it is durable, a batch that recovery discarded can never become
+	// valid again.
 	if err := l.barrier(); err != nil {
 		return errors.Join(err, l.Close())
 	}
 	return nil
 }
 
-// recovery finds out what is in a directory.
+// recovery rebuilds the table from the segment files in a directory.
 type recovery struct {
 	l     *Log
 	found []*segment       // by number
-	bad   map[uint64]error // segments whose headers are
+	bad   map[uint64]error // segments with a corrupt header
 }
 
 func (r *recovery) closeAll() {
@@ -86,8 +85,7 @@ func (r *recovery) run() error {
 	} else if l.o.Existing {
 		return fmt.Errorf("no batch is left of a log that was begun (%w)", ErrDamaged)
 	}
-	// Behind the last batch there are segments that were prepared, and what was
-	// torn when it was written.
+	// The segments after the last batch were only prepared, or have a torn first batch.
 	var empty []*segment
 	for _, s := range r.found {
 		if s.number <= newest {
@@ -96,8 +94,8 @@ func (r *recovery) run() error {
 		if err := r.bad[s.number]; err != nil {
 			return err
 		}
-		// They are removed from the end, so one is missing only if somebody took
-		// it, and there may have been entries in it.
+		// These segments are removed newest first. So a gap means that a file was removed externally, and it may have
+		// had entries.
 		if want := newest + 1 + uint64(len(empty)); s.number != want {
 			return fmt.Errorf("log segment %s is missing (%w)", l.store.path(segmentName(want)), ErrDamaged)
 		}
@@ -155,8 +153,8 @@ func (r *recovery) list() error {
 	return r.owners()
 }
 
-// owners refuses a segment that nobody's name is in behind one with a name: the
-// log has given names since that one, so the other was put there.
+// owners rejects a segment without an owner that follows one with an owner. The log has written its owner ever since,
+// so that segment came from elsewhere.
 func (r *recovery) owners() error {
 	named := false
 	for _, s := range r.found {
@@ -168,7 +166,7 @@ func (r *recovery) owners() error {
 	return nil
 }
 
-// last is the newest segment that has a batch; -1 if none has.
+// last returns the index in found of the newest segment that has a batch, or -1.
 func (r *recovery) last() (int, error) {
 	for i := len(r.found) - 1; i >= 0; i-- {
 		s := r.found[i]
@@ -186,9 +184,8 @@ func (r *recovery) last() (int, error) {
 	return -1, nil
 }
 
-// replay applies everything up to the end of the log, which is in segment
-// found[last], and makes that end durable. It answers the number of the next
-// batch.
+// replay applies all batches up to the end of the log, which is in segment found[last], and makes that end durable.
+// It returns the number of the next batch.
 func (r *recovery) replay(last int) (uint64, error) {
 	t, w := r.l.table, r.found[last].window()
 	var low uint64
@@ -213,11 +210,11 @@ func (r *recovery) replay(last int) (uint64, error) {
 		return 0, fmt.Errorf("log segment %s at %d: it needs segments from %d on only (%w)", tail.path, lastAt, low, ErrDamaged)
 	}
 
-	// Before anything is removed, the batch must be on disk that says what is not needed.
+	// The batch that declares segments obsolete must be durable before they are removed.
 	if err := r.settle(tail, lastAt, end); err != nil {
 		return 0, err
 	}
-	// What is older than low is known not to be needed.
+	// Segments below low are obsolete.
 	for len(r.found) > 0 && r.found[0].number < low {
 		s := r.found[0]
 		r.found = r.found[1:]
@@ -266,9 +263,8 @@ func (r *recovery) replay(last int) (uint64, error) {
 	return next, nil
 }
 
-// settle writes the last batch once more and syncs it: it may be in the
-// system's memory only, and a sync that failed in an earlier life may have left
-// it marked as written.
+// resyncLastBatch rewrites and syncs the last batch. It may exist only in the page cache, and a failed sync in an
+// earlier process may have left its pages marked clean.
 func (r *recovery) settle(s *segment, at, end int64) error {
 	b := make([]byte, end-at)
 	_, err := s.file.ReadAt(b[:min(end, s.bytes)-at], at)
@@ -285,9 +281,8 @@ func (r *recovery) settle(s *segment, at, end int64) error {
 	return nil
 }
 
-// begin makes the segment that is written from here on, of one that was
-// prepared if there is any. Nothing is ever appended to a segment of an earlier
-// life.
+// begin creates the segment for new writes, from a prepared one if possible. The log never appends to a segment that
+// an earlier process wrote.
 func (r *recovery) begin(number uint64, empty []*segment) (err error) {
 	l := r.l
 	if number > math.MaxUint32 {
@@ -297,7 +292,7 @@ func (r *recovery) begin(number uint64, empty []*segment) (err error) {
 	if len(empty) > 0 && l.reusableLocked(empty[0]) {
 		old, empty = empty[0], empty[1:]
 	}
-	// From the end, and each for good: see run.
+	// Remove them newest first, and each durably: see run.
 	for _, e := range slices.Backward(empty) {
 		if err := errors.Join(e.close(), l.store.fs.Remove(e.path), vfs.SyncDir(l.store.fs, l.store.dir)); err != nil {
 			return err

@@ -9,13 +9,13 @@ import (
 	"github.com/impossibledb/idb/fsm/vfs"
 )
 
-// rewritePoll is how often Rewrite moves the log on.
+// rewritePoll is how often Rewrite advances the log and checks its progress.
 const rewritePoll = 10 * time.Millisecond
 
-// Rewrite returns when all present segment files are deleted, the free and the prepared ones too. What
-// lives in them is carried into new files, under the active data key. Appends go on meanwhile.
+// Rewrite returns when all current segment files are deleted, including the free and the prepared ones. Their live
+// records are relocated to new files, under the active data key. Appends continue meanwhile.
 func (l *Log) Rewrite(ctx context.Context) error {
-	// An entry that was carried before its cut must not land in a new file.
+	// A relocation that was queued before its entry was truncated must not be written to a new file.
 	if err := l.barrier(); err != nil {
 		return err
 	}

@@ -23,7 +23,8 @@ func (m image) contains(text string) bool {
 
 func rotate(keys *crypt.Keyring) { keys.Add(keys.Active()+1, []byte(rand.Text()+"123456")) }
 
-// A rewrite removes what was cut from all files, the free ones too. With keys it encrypts what lives.
+// A rewrite removes truncated entries from all files, including the free ones. With keys it encrypts the live
+// records.
 func TestRewrite(t *testing.T) {
 	fs, o := vfs.NewCrashableMem(), small
 	l := open(t, fs, o)

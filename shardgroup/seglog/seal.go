@@ -22,7 +22,7 @@ func (s *segment) key() crypt.KeyID {
 	return s.cipher.Key
 }
 
-// sealedBytes is how much a body grows when it is sealed.
+// sealedBytes returns by how many bytes a body grows when it is sealed.
 func sealedBytes(body []byte) (n int) {
 	for at := 0; at < len(body); {
 		r, _ := decodeRecord(body, at) // this process has encoded it
@@ -54,7 +54,7 @@ func appendSealed(b []byte, c *crypt.Cipher, body []byte) []byte {
 	return b
 }
 
-// open returns a record's payload or value as it was given to the log.
+// open returns the plaintext of a record's payload or value.
 func (s *segment) open(stored, context []byte) ([]byte, error) {
 	if s.cipher == nil {
 		return stored, nil

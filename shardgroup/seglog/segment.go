@@ -19,19 +19,19 @@ import (
 // segment is one file.
 type segment struct {
 	number uint64
-	owner  uint32 // who made it; 0: not known
+	owner  uint32 // Options.Owner of its creator; 0: unknown
 	seed   uint32
 	cipher *crypt.Cipher // nil: it is not encrypted
 	path   string
 	bytes  int64 // size of the file; batches begin below it
-	end    int64 // behind the last batch; owned by who writes
+	end    int64 // offset after the last batch; owned by the writer
 
-	// The log's mu guards these. They count entries and sets with their headers.
+	// Log.mu guards these. They count the bytes of entries and sets, including headers.
 	records int64 // written
 	live    int64 // still needed
 
-	mu   sync.RWMutex // held while the file is read or goes
-	file vfs.File     // guarded by mu; nil: the segment is gone
+	mu   sync.RWMutex // held while the file is read or closed
+	file vfs.File     // guarded by mu; nil once closed
 }
 
 const (
@@ -41,7 +41,7 @@ const (
 
 func segmentName(number uint64) string { return fmt.Sprintf("%010d%s", number, segmentSuffix) }
 
-// parseName answers false for what is not the name of a segment.
+// parseName returns the number in a segment's file name, or false for any other name.
 func parseName(name string) (uint64, bool) {
 	digits, ok := strings.CutSuffix(name, segmentSuffix)
 	if !ok || len(digits) != 10 {
@@ -57,7 +57,7 @@ func (s *segment) grow(n int) {
 	s.live += int64(n)
 }
 
-// read reads an entry. False: it was deleted meanwhile.
+// read reads an entry. ok is false if the segment was freed meanwhile.
 func (s *segment) read(group uint32, index uint64, p place) (payload []byte, ok bool, err error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -88,11 +88,10 @@ func (s *segment) close() error {
 	return f.Close()
 }
 
-// store makes segment files.
+// store creates segment files.
 //
-// A segment has its name only when its header is on disk, and the name is on
-// disk before anything is written into it: a named file with a bad header is
-// damaged, never half made.
+// Invariant: a segment gets its final name only after its header is durable, and the name is durable before any batch
+// is written. So a named file with a bad header is corrupt, and never merely incomplete.
 type store struct {
 	fs   vfs.FS
 	dir  string
@@ -110,12 +109,11 @@ func randomSalt() uint64 {
 	return binary.BigEndian.Uint64(b[:])
 }
 
-// zeros is what a new segment is filled with, a piece at a time.
+// zeros is the size of the writes that zero-fill a new segment.
 const zeros = 256 << 10
 
-// create makes a segment and writes it full of zeros, so that later writes
-// change no metadata and cost a cheaper sync. hurry ends that early: what is
-// not filled grows the file when it is written.
+// create creates a segment and fills it with zeros, so that later writes change no metadata and sync faster. It stops
+// filling when hurry returns true. Later writes then extend the file.
 func (d *store) create(number uint64, bytes int64, hurry func() bool) (*segment, error) {
 	tmp := d.path(tempName)
 	f, err := d.fs.OpenReadWrite(tmp, vfs.Unspecified)
@@ -127,7 +125,7 @@ func (d *store) create(number uint64, bytes int64, hurry func() bool) (*segment,
 		if _, err := f.WriteAt(empty[:min(int64(len(empty)), bytes-at)], at); err != nil {
 			return nil, errors.Join(err, f.Close(), d.fs.Remove(tmp))
 		}
-		// In steps, so that there is never much to wait for.
+		// Sync in steps, so that no sync has much to write.
 		if at%(8*zeros) == block {
 			if err := f.SyncData(); err != nil {
 				return nil, errors.Join(err, f.Close())
@@ -137,8 +135,7 @@ func (d *store) create(number uint64, bytes int64, hurry func() bool) (*segment,
 	return d.name(f, number, bytes)
 }
 
-// reuse makes a segment that is not needed any more a new one. Its old name
-// must be gone for good before its header changes.
+// reuse recycles a free segment under a new number. Its old name must be durably gone before its header changes.
 func (d *store) reuse(old *segment, number uint64) (*segment, error) {
 	if err := old.close(); err != nil {
 		return nil, err
@@ -157,7 +154,7 @@ func (d *store) reuse(old *segment, number uint64) (*segment, error) {
 	return d.name(f, number, old.bytes)
 }
 
-// name writes a file's header and gives it its name.
+// name writes a file's header and renames the file to its segment name.
 func (d *store) name(f vfs.File, number uint64, bytes int64) (*segment, error) {
 	salt := d.salt()
 	head := make([]byte, block)
@@ -185,8 +182,7 @@ func (d *store) name(f vfs.File, number uint64, bytes int64) (*segment, error) {
 	return &segment{number: number, owner: d.owner, seed: seedOf(number, salt), cipher: cipher, path: path, bytes: bytes, end: block, file: f}, nil
 }
 
-// openSegment opens a file and reads its header. A segment comes back also
-// with ErrDamaged.
+// openSegment opens a file and reads its header. It returns the segment even with ErrDamaged.
 func (d *store) openSegment(number uint64) (*segment, error) {
 	s := &segment{number: number, path: d.path(segmentName(number)), end: block}
 	f, err := d.fs.OpenReadWrite(s.path, vfs.Unspecified)
@@ -224,7 +220,7 @@ func (d *store) openSegment(number uint64) (*segment, error) {
 	return s, nil
 }
 
-// window reads a file from front to back.
+// window is a buffer for reading a file sequentially.
 type window struct {
 	f    vfs.File
 	size int64 // of the file
@@ -234,8 +230,7 @@ type window struct {
 
 const windowBytes = 1 << 20
 
-// bytes is n bytes at at, or fewer if the file ends. They are valid until the
-// next call.
+// bytes returns n bytes at offset at, or fewer at the end of the file. They are valid until the next call.
 func (w *window) bytes(at, n int64) ([]byte, error) {
 	if n = min(n, w.size-at); n <= 0 {
 		return nil, nil
@@ -257,8 +252,7 @@ func (w *window) bytes(at, n int64) ([]byte, error) {
 	return w.buf[at-w.at:][:n], nil
 }
 
-// batchAt reads the batch at at. False: there is no whole batch of this
-// segment.
+// batchAt reads the batch at offset at. ok is false if there is no intact batch of this segment.
 func (s *segment) batchAt(w *window, at int64) (h header, body []byte, ok bool, err error) {
 	b, err := w.bytes(at, batchHeader)
 	if err != nil {
@@ -279,9 +273,8 @@ func (s *segment) batchAt(w *window, at int64) (h header, body []byte, ok bool, 
 	return h, body, crc32.Update(s.seed, castagnoli, body) == h.bodyCRC, nil
 }
 
-// scan reads batches until one is not whole or not the next, or is number
-// upto. next is the number of the first; 0: any. It answers where and with
-// which number the log would go on.
+// scan reads batches until one is incomplete, is out of sequence or has the number upto. next is the number of the
+// first batch, or 0 for any. scan returns the offset and the number at which the log would continue.
 func (s *segment) scan(w *window, next, upto uint64, do func(h header, at int64, body []byte) error) (end int64, number uint64, err error) {
 	at := int64(block)
 	for next != upto {
@@ -301,9 +294,9 @@ func (s *segment) scan(w *window, next, upto uint64, do func(h header, at int64,
 	return at, next, nil
 }
 
-// prove looks for batches behind at, where batch next is missing or not whole.
-// A batch is only written when the one before is on disk, so if there is a
-// later one, what is at at was whole once.
+// checkTorn verifies that batch next, which is missing or incomplete at offset at, is a torn write and not
+// corruption. A batch is written only after the previous one is durable. So if any later batch follows, this one was
+// once intact.
 func (s *segment) prove(w *window, at int64, next uint64) error {
 	for i := at; i < w.size; i += block {
 		b, err := w.bytes(i, batchHeader)

@@ -6,44 +6,41 @@ import (
 	"slices"
 )
 
-// table says where everything that lives is. It is changed only by applying
-// bodies in the order in which they are in the log, the same way while the log
-// runs and when it is recovered.
+// table is the in-memory index of all live records. Their positions change only when batches are applied in log
+// order, by the same code at run time and in recovery.
 //
-// Recovery begins at the oldest segment that is needed, not at the beginning
-// of time. What it sees of a group is a true end of its log, to which entries
-// that were carried forward are added at the front.
+// Recovery starts at the oldest segment that is needed, not at the first ever written. So it sees a suffix of each
+// group's log, and prepends the relocated entries to it.
 type table struct {
-	segs   []*segment // numbered without a gap, oldest first; the last is written
+	segs   []*segment // numbered without a gap, oldest first; the last is being written
 	groups map[uint32]*group
 	keys   map[Key]*keyed
 
 	recovering bool
 }
 
-// place is where an entry is.
+// position is the location of an entry on disk.
 type place struct {
 	seg  uint32 // number of the segment
 	off  uint32 // of the record
 	size uint32 // of the payload
 }
 
-// group is one group's entries.
+// group holds one group's entries.
 type group struct {
-	// first and last are those of the log with what is on its way to the disk;
-	// first is last+1 if there are none.
+	// first and last are the bounds of the log, including writes in flight. first is last+1 if the log is empty.
 	first, last uint64
 
-	base    uint64  // index of places[0]
-	places  []place // on disk
-	cutting int     // cuts on their way
+	base    uint64  // index of positions[0]
+	places  []place // of the durable entries
+	cutting int     // truncations in flight
 
-	early map[uint64]place // carried, below base; while recovering
+	early map[uint64]place // relocated entries below base; only during recovery
 }
 
 // keyed is the record under a key.
 type keyed struct {
-	value []byte // with what is on its way; nil: deleted
+	value []byte // the newest value, possibly in flight; nil: deleted
 	seg   uint32
 	size  uint32 // of the record; 0: none is on disk
 }
@@ -63,7 +60,7 @@ func (t *table) group(id uint32) *group {
 	return g
 }
 
-// apply takes in a body that is on disk, at off in seg.
+// apply applies a durable batch body, which is at offset off in seg.
 func (t *table) apply(seg *segment, off int64, body []byte) error {
 	for at := 0; at < len(body); {
 		r, err := decodeRecord(body, at)
@@ -129,7 +126,7 @@ func (t *table) applyRecord(seg *segment, off int64, r *record) error {
 	case recDelete:
 		k := t.keys[r.key]
 		if k == nil {
-			return nil // what it deleted was in a segment that is gone
+			return nil // the record was in a segment that has been freed
 		}
 		t.unplace(k)
 		if t.recovering || k.value == nil {
@@ -150,7 +147,7 @@ func (t *table) addEntry(id uint32, g *group, index uint64, p place) error {
 	return nil
 }
 
-// moveEntry takes in an entry that was carried forward.
+// moveEntry applies a relocated entry.
 func (t *table) moveEntry(id uint32, g *group, index uint64, p place) error {
 	n := uint64(len(g.places))
 	switch {
@@ -171,7 +168,7 @@ func (t *table) moveEntry(id uint32, g *group, index uint64, p place) error {
 	return nil
 }
 
-// settle notes that a cut has arrived on disk.
+// truncationApplied records that a truncation is durable.
 func (g *group) settle() {
 	if g.cutting > 0 {
 		g.cutting--
@@ -195,8 +192,7 @@ func (t *table) unplace(k *keyed) {
 	}
 }
 
-// finish ends a recovery: carried entries take their places, and no log may
-// have a hole.
+// finish completes a recovery. It prepends the relocated entries, and checks that no group's log has a gap.
 func (t *table) finish() error {
 	t.recovering = false
 	for id, g := range t.groups {
@@ -222,7 +218,7 @@ func (t *table) finish() error {
 	return nil
 }
 
-// find is where an entry is.
+// find returns the location of a durable entry.
 func (t *table) find(id uint32, index uint64) (*segment, place, bool) {
 	g := t.groups[id]
 	if g == nil || index < g.first || index > g.last || index < g.base || index-g.base >= uint64(len(g.places)) {
@@ -232,9 +228,8 @@ func (t *table) find(id uint32, index uint64) (*segment, place, bool) {
 	return t.segment(p.seg), p, true
 }
 
-// spread is how much disk the old segments take, all but the one that is
-// written, and how much of that is by what lives: padding and the like count in
-// proportion.
+// usage returns the size of all segments except the one being written, and how much of that is live. Padding and
+// headers are attributed proportionally.
 func (t *table) spread() (total, live int64) {
 	for _, s := range t.segs[:len(t.segs)-1] {
 		total += s.bytes
@@ -245,7 +240,7 @@ func (t *table) spread() (total, live int64) {
 	return total, live
 }
 
-// recent: see Log.Recent. Segments are freed whole, so they count whole.
+// recent implements Log.Recent. Segments are freed whole, so they count whole.
 func (t *table) recent(id uint32, bytes int64) uint64 {
 	n := len(t.segs) - 1
 	for bytes -= t.segs[n].bytes; n > 0 && t.segs[n-1].bytes <= bytes; n-- {
@@ -255,13 +250,12 @@ func (t *table) recent(id uint32, bytes int64) uint64 {
 	return t.from(id, func(p place) bool { return p.seg >= oldest })
 }
 
-// short: see Log.Short.
+// suffixWithin implements Log.SuffixWithin.
 func (t *table) short(id uint32, bytes int64) uint64 {
 	return t.from(id, func(p place) bool { bytes -= int64(p.size); return bytes >= 0 })
 }
 
-// from is the index from which on all entries of a group are as wanted; what is
-// on its way to the disk is.
+// from returns the lowest index from which all of a group's entries satisfy wanted. Entries in flight always do.
 func (t *table) from(id uint32, wanted func(place) bool) uint64 {
 	g := t.groups[id]
 	if g == nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Bodies of Raft's messages. Every one begins with a version and a group, and
-// all integers are big-endian. Who sends is known from the connection's hello.
+// The bodies of Raft's messages. Every request begins with a version and a group, and all integers are big-endian.
+// The connection's hello identifies the sender.
 //
 //	request       | version u8 = 2 | group u32 | …
 //	append        | term u64 | previous index u64 | previous term u64 | commit u64 | count u32 | count × entry |
@@ -21,10 +21,9 @@ import (
 //	vote          | term u64 | last index u64 | last term u64 | flags u8 (1: leadership transfer) |
 //	pre-vote      | term u64 | last index u64 | last term u64 |
 //	timeout now   (nothing)
-//	answer        | version u8 = 2 | term u64 | last index u64 | flags u8 |
+//	response      | version u8 = 2 | term u64 | last index u64 | flags u8 |
 //
-// Entries of one message have consecutive indexes from previous index + 1, so
-// an entry does not carry its own.
+// The entries of one message have consecutive indexes from previous index + 1, so an entry does not carry its own.
 const (
 	bodyVersion = 2
 	entryHeader = 8 + 1 + 8 + 4 + 4
@@ -32,18 +31,17 @@ const (
 	// MaxEntryBytes bounds one entry's data and extensions: a message holds at
 	// least one entry and must fit in a frame.
 	MaxEntryBytes = api.MaxFrameBytes - 64<<10
-	// maxAppendBytes is how much of a request's entries goes into one message.
-	// The first entry always does.
+	// maxAppendBytes bounds the entries in one message. The first entry is always included.
 	maxAppendBytes = 2 << 20
 	// maxAppendEntries bounds what a message may claim to hold.
 	maxAppendEntries = 4096
 )
 
-// Flags of an answer.
+// Flags of a response.
 const (
 	flagSuccess        = 1 << 0 // entries accepted, vote granted, snapshot installed
 	flagNoRetryBackoff = 1 << 1
-	flagFull           = 1 << 2 // the answerer's disk is nearly full: do not make it leader
+	flagFull           = 1 << 2 // the responder's disk is nearly full: do not make it leader
 )
 
 // Flags of a vote.
@@ -51,13 +49,13 @@ const flagTransfer = 1 << 0
 
 var errBody = errors.New("transport: body is damaged")
 
-// BodyError says why a message from a peer cannot be read.
+// BodyError reports why a peer's message cannot be decoded.
 type BodyError struct{ Reason string }
 
-// Error gives the reason.
+// Error returns the reason.
 func (e *BodyError) Error() string { return "transport: " + e.Reason }
 
-// Is makes every BodyError a damaged body.
+// Is reports whether target is errBody.
 func (e *BodyError) Is(target error) bool { return target == errBody }
 
 func bodyError(format string, args ...any) error {
@@ -69,7 +67,7 @@ func appendGroup(b []byte, g placement.GroupID) []byte {
 	return binary.BigEndian.AppendUint32(append(b, bodyVersion), uint32(g))
 }
 
-// takeGroup reads the beginning of a request's body.
+// takeGroup decodes the start of a request's body, and returns the group and the remainder.
 func takeGroup(b []byte) (placement.GroupID, []byte, error) {
 	if len(b) < 5 {
 		return 0, nil, bodyError("request of %d bytes is too short", len(b))
@@ -80,8 +78,7 @@ func takeGroup(b []byte) (placement.GroupID, []byte, error) {
 	return placement.GroupID(binary.BigEndian.Uint32(b[1:])), b[5:], nil
 }
 
-// appendAppend encodes as many of the request's entries as one message may
-// hold, and says how many that is.
+// appendAppend encodes as many of the request's entries as fit in one message, and returns their number.
 func appendAppend(b []byte, a *raft.AppendEntriesRequest) ([]byte, int) {
 	b = binary.BigEndian.AppendUint64(b, a.Term)
 	b = binary.BigEndian.AppendUint64(b, a.PrevLogEntry)
@@ -102,7 +99,7 @@ func appendAppend(b []byte, a *raft.AppendEntriesRequest) ([]byte, int) {
 	return b, n
 }
 
-// appendSize is about how large appendAppend's answer will be.
+// appendSize estimates the size of appendAppend's output.
 func appendSize(a *raft.AppendEntriesRequest) int {
 	size := 64
 	for i, e := range a.Entries {
@@ -233,7 +230,7 @@ func decodePreVote(b []byte, v *raft.RequestPreVoteRequest) error {
 	return nil
 }
 
-// answer is what any of Raft's messages is answered with.
+// raftResponse is the response to any Raft message.
 type answer struct {
 	term, last uint64
 	flags      byte
@@ -260,13 +257,13 @@ func decodeAnswer(b []byte) (answer, error) {
 	}, nil
 }
 
-// A snapshot is sent in pieces, one call each, so that every piece is
-// acknowledged and the sender can never run ahead of the receiver's disk:
+// A snapshot is sent in chunks, one call each. Every chunk is acknowledged, so the sender cannot outrun the
+// receiver's disk:
 //
-//	piece         | version u8 | group u32 | step u8 | stream u64 | …
+//	chunk         | version u8 | group u32 | step u8 | stream u64 | …
 //	1 begin       | meta                                              -> empty
 //	2 data        | offset u64 | bytes…                               -> empty
-//	3 end         | total u64                                         -> answer
+//	3 end         | total u64                                         -> response
 //	4 abort                                                           -> empty
 //
 //	meta          | term u64 | last index u64 | last term u64 | size u64 |
@@ -278,7 +275,7 @@ const (
 	stepAbort = 4
 
 	pieceHeader = 1 + 8
-	// pieceBytes is how much data one piece carries.
+	// chunkBytes is how much data one chunk carries.
 	pieceBytes = 1 << 20
 	// maxConfiguration bounds the configuration in a snapshot's meta.
 	maxConfiguration = 1 << 16

@@ -1,20 +1,18 @@
-// Package transport carries everything that nodes say to each other: Raft's
-// messages of all groups, leadership confirmations, and calls between the
-// higher floors. It knows who the peers are and that they are of the same
-// cluster; what a body means belongs to whoever registered its kind.
+// Package transport carries all traffic between nodes: the Raft messages of all groups, leadership confirmations, and
+// the calls of higher layers. It identifies peers and checks that they belong to the same cluster. The handler that
+// is registered for a message kind defines what its body means.
 //
-// One listener per node serves all of it. Between two nodes there are up to
-// three connections in each direction, so that a heartbeat does not wait behind
-// megabytes: log entries; heartbeats, votes and confirmations; everything else.
-// A snapshot gets one of its own while it is sent.
+// One listener per node serves everything. Two nodes have up to three connections in each direction, so that a
+// heartbeat does not queue behind megabytes of data: one for log entries, one for heartbeats, votes and
+// confirmations, and one for everything else. Each snapshot transfer has its own connection.
 //
-// Life of a call: Call finds or dials the connection, both sides say who they
-// are (cluster, node, incarnation, build), the body goes out in one frame, the
-// handler on the other side answers in one frame.
+// Life of a call: Call finds or dials the connection. On a new connection both sides identify themselves in a
+// handshake, the hello (cluster, node, incarnation, build). The request goes out in one frame, and the peer's handler
+// responds in one frame.
 //
 //	p, err := transport.New(transport.Options{…})
 //	p.Handle(api.KindPlacement, placementHandler)
 //	p.Start()           // serves from now on
-//	answer, err := p.Call(ctx, "n2", api.KindPlacement, body)
+//	response, err := p.Call(ctx, "n2", api.KindPlacement, body)
 //	p.Close()           // joins every goroutine
 package transport

@@ -164,7 +164,7 @@ type raftNode struct {
 	trans *faulty
 }
 
-// answered counts the requests that the Peers of tests have answered.
+// answered counts the requests that the tests' Peers have served.
 var answered atomic.Int64
 
 // testPeers makes connected Peers.
@@ -285,7 +285,7 @@ func deposedLeaderSchedule(t *testing.T, fast bool) (diverged bool) {
 	next.trans.set(next.trans.beatOnly, true, a)
 	next.trans.set(next.trans.cut, false, a)
 	eventually(t, "the heartbeat to arrive", func() bool { return old.raft.CurrentTerm() >= term })
-	_ = old.raft.Apply([]byte("from the deposed leader"), time.Second).Error() // refused, or the disaster
+	_ = old.raft.Apply([]byte("from the deposed leader"), time.Second).Error() // rejected, or the divergence
 
 	for _, n := range nodes {
 		n.trans.set(n.trans.cut, false, a, b, c)

@@ -16,25 +16,10 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// The heartbeats of all groups that a node leads go to another node together:
+// The bodies of a message of coalesced heartbeats (see heartbeatQueue) and its response. All integers are big-endian.
 //
-//	raft of g1 ── AppendEntries ─┐               ┌─► raft of g1
-//	raft of g2 ── AppendEntries ─┼─ one message ─┼─► raft of g2
-//	raft of g5 ── AppendEntries ─┘               └─► raft of g5
-//
-// Each is a heartbeat that raft has asked for, and the main loop of the
-// follower's raft takes and answers it, as if it had come alone. So nothing
-// stands for a group whose leader is gone, and followers notice that as ever.
-// One that is accepted goes once more, with the next message, before raft gets the
-// answer. So raft asks half as often, and each time wakes the node. Raft gets the
-// answers of a group's followers at alternating beats (rest.go).
-// A follower whose main loop does not answer soon keeps nobody waiting: its
-// heartbeat goes again, alone.
-//
-// All integers are big-endian.
-//
-//	request | version u8 = 1 | count u32 | count × (group u32, term u64) |
-//	answer  | version u8 = 1 | count u32 | count × (flags u8, term u64, last index u64, commit u64) |
+//	request  | version u8 = 1 | count u32 | count × (group u32, term u64) |
+//	response | version u8 = 1 | count u32 | count × (flags u8, term u64, last index u64, commit u64) |
 const (
 	heartbeatsVersion = 1
 	heartbeatsHead    = 1 + 4
@@ -42,42 +27,64 @@ const (
 	heartbeatAnswered = 1 + 8 + 8 + 8
 	maxHeartbeats     = 1 << 16
 
-	// heartbeatPatience is how long a message waits for the main loops of its
-	// groups, which may be writing to disk.
+	// heartbeatWait is how long the receiver waits for the main loops of its groups, which may be writing to disk.
 	heartbeatPatience = 20 * time.Millisecond
 )
 
-// flagTaken is in a heartbeat's answer if raft has answered it.
+// flagHandled is set in a heartbeat's response if the follower's raft has processed the heartbeat.
 const flagTaken = 1 << 3
 
-// heartbeats are those that wait to go over one connection.
+// heartbeatQueue coalesces the heartbeats of all groups on one connection.
+//
+// Raft sends heartbeats per group and follower, each on its own timer. On an idle node, the messages and the wakeups
+// would be most of the cost. So the heartbeats to one node share a message:
+//
+//	raft of g1 ── AppendEntries ─┐               ┌─► raft of g1
+//	raft of g2 ── AppendEntries ─┼─ one message ─┼─► raft of g2
+//	raft of g5 ── AppendEntries ─┘               └─► raft of g5
+//
+// The steps are:
+//
+//  1. sendCoalesced queues raft's heartbeat and blocks the call.
+//  2. At the next beat, sendHeartbeats sends the queue as one message. Beats are multiples of HeartbeatEvery, and are
+//     the same for all peers.
+//  3. The receiver passes each heartbeat to its group's main loop, as if it had arrived alone.
+//  4. An accepted heartbeat may be sent once more, at the next beat, before raft gets the response. So raft calls,
+//     and wakes the node, half as often. The responses of a group's followers reach raft at alternating beats
+//     (quiesce.go).
+//  5. If a group's main loop does not respond within heartbeatWait, the sender repeats that heartbeat alone. So a
+//     busy group does not delay the others for longer.
+//
+// Invariant: every heartbeat originates from a pending call of the leader's raft, and is processed by the follower's
+// raft. No node-level liveness signal stands in for a group, so followers detect a failed leader as they would
+// without coalescing.
 type heartbeats struct {
 	mu      sync.Mutex
-	waiting []*heartbeat // guarded by mu; of the next message
-	next    time.Time    // guarded by mu; when that may go
+	waiting []*heartbeat // guarded by mu; for the next message
+	next    time.Time    // guarded by mu; the earliest time to send it
 }
 
-// heartbeat is one of a group, on its way.
+// heartbeat is one group's heartbeat, queued or in flight.
 type heartbeat struct {
 	group  placement.GroupID
 	term   uint64
 	answer chan heartbeatAnswer // of capacity 1
 
-	// again is told of an answer before it is given to raft, and says whether the
-	// heartbeat goes once more first. beat numbers the moment at which it went.
+	// resend is called with each response before raft gets it. It returns true if it has queued the heartbeat again
+	// instead. beat is the number of the beat at which the heartbeat was sent.
 	again func(a *heartbeatAnswer, beat int) bool
 }
 
-// heartbeatAnswer is what a follower's raft says to a heartbeat. Commit is up to
-// where it has been told, since it started, that entries are committed.
+// heartbeatResponse is a follower's response to a heartbeat. commit is the highest commit index that the follower has
+// received since it started.
 type heartbeatAnswer struct {
 	answer
 	commit uint64
-	err    error // there is no answer
+	err    error // set if there was no response
 }
 
-// heartbeatTogether sends a heartbeat with those of other groups, and waits for its
-// answer. False: it has to go alone.
+// sendCoalesced sends a heartbeat together with those of other groups, and waits for the response. It returns false
+// if the caller must send the heartbeat alone.
 func (t *RaftTransport) heartbeatTogether(id raft.ServerID, args *raft.AppendEntriesRequest) (heartbeatAnswer, bool) {
 	if t.o.HeartbeatEvery <= 0 {
 		return heartbeatAnswer{}, false
@@ -110,8 +117,8 @@ func (t *RaftTransport) heartbeatTogether(id raft.ServerID, args *raft.AppendEnt
 		return true
 	}
 	conn.heartbeats.add(b, send)
-	// Raft has one heartbeat in flight, and its lease cannot be extended. Over a long distance it therefore gets
-	// the previous answer if that is recent, and heartbeats overlap. Reads do not rely on the lease.
+	// Raft keeps one heartbeat in flight, and its leader lease cannot be extended. On a high-latency link it
+	// therefore gets the previous response if that is recent, and heartbeats overlap. Reads do not rely on the lease.
 	var overdue <-chan time.Time
 	if t.o.RoundTrip.Extend(0, 1) > t.o.HeartbeatEvery {
 		overdue = time.After(t.o.HeartbeatEvery)
@@ -130,7 +137,7 @@ func (t *RaftTransport) heartbeatTogether(id raft.ServerID, args *raft.AppendEnt
 	}
 }
 
-// add puts a heartbeat into the next message. The first one has that sent.
+// add queues a heartbeat for the next message. The first one schedules the send.
 func (h *heartbeats) add(b *heartbeat, send func()) {
 	h.mu.Lock()
 	h.waiting = append(h.waiting, b)
@@ -141,7 +148,7 @@ func (h *heartbeats) add(b *heartbeat, send func()) {
 	}
 }
 
-// sendHeartbeats sends those that wait for a connection. It does not wait.
+// sendHeartbeats sends a connection's queued heartbeats. It does not wait for the response.
 func (p *Peers) sendHeartbeats(conn *peerConn, every, timeout time.Duration) {
 	h := &conn.heartbeats
 	h.mu.Lock()
@@ -180,8 +187,8 @@ func (p *Peers) sendHeartbeats(conn *peerConn, every, timeout time.Duration) {
 	}
 }
 
-// nextBeat is when the next message may go, at most every after now. The messages to all nodes
-// go at the same moments, so that they wake this node once.
+// nextBeat returns the time of the next beat, at most every after now. Beats are the same for all peers, so that
+// their messages wake this node only once.
 func (p *Peers) nextBeat(now time.Time, every time.Duration) time.Time {
 	return now.Add(every - now.Sub(p.made)%every)
 }
@@ -243,7 +250,7 @@ func decodeHeartbeatAnswers(b []byte, want int) ([]heartbeatAnswer, error) {
 	return as, nil
 }
 
-// heartbeatCount reads the head of a message whose elements have size bytes.
+// heartbeatCount decodes the header of a message whose elements have the given size.
 func heartbeatCount(b []byte, size int) (n int, rest []byte, err error) {
 	if len(b) < heartbeatsHead || b[0] != heartbeatsVersion {
 		return 0, nil, bodyError("heartbeats have another version, or are cut off")
@@ -256,7 +263,7 @@ func heartbeatCount(b []byte, size int) (n int, rest []byte, err error) {
 	return int(count), b, nil
 }
 
-// serveHeartbeats gives another node's heartbeats to the groups that run here.
+// serveHeartbeats passes another node's heartbeats to the local groups.
 func (p *Peers) serveHeartbeats(ctx context.Context, from *peerInfo, body []byte) ([]byte, error) {
 	bs, err := decodeHeartbeats(body)
 	if err != nil {
@@ -265,9 +272,9 @@ func (p *Peers) serveHeartbeats(ctx context.Context, from *peerInfo, body []byte
 	ctx, cancel := context.WithTimeout(ctx, heartbeatPatience)
 	defer cancel()
 	type given struct {
-		t      *RaftTransport // nil: it runs no replica here
+		t      *RaftTransport // nil: the group has no replica here
 		rpc    raft.RPC
-		answer <-chan raft.RPCResponse // nil: raft has not taken it
+		answer <-chan raft.RPCResponse // nil: raft has not accepted the heartbeat
 	}
 	gs := make([]given, len(bs))
 	p.mu.RLock()
@@ -275,7 +282,7 @@ func (p *Peers) serveHeartbeats(ctx context.Context, from *peerInfo, body []byte
 		gs[i].t = p.groups[bs[i].group]
 	}
 	p.mu.RUnlock()
-	// Those whose main loop is busy come last, so that the others need not wait.
+	// Submit to the idle main loops first, so that the busy ones do not delay them.
 	for i := range gs {
 		if g := &gs[i]; g.t != nil {
 			g.rpc, g.answer = g.t.offer(raft.RPC{Command: &raft.AppendEntriesRequest{RPCHeader: header(g.t.idOf(from)), Term: bs[i].term}})
@@ -303,13 +310,12 @@ func (p *Peers) serveHeartbeats(ctx context.Context, from *peerInfo, body []byte
 	return encodeHeartbeatAnswers(as), nil
 }
 
-// knows says whether a follower knows everything that a message without entries
-// would tell it: where the log ends, and up to where it is committed. Raft sends
-// such messages for as long as a group is idle. The message is left out only while
-// heartbeats of the same term are answered: else its answer would be news.
+// isUpToDate reports whether a follower already knows everything in an AppendEntries without entries: the last index
+// and the commit index. Raft keeps sending such messages while a group is idle. They are elided only while the
+// follower accepts heartbeats of the same term, because otherwise its response could matter.
 //
-// A follower that has started again has its log, and has to be told what is
-// committed. It says so with its next heartbeat.
+// A follower that has restarted still has its log, but has lost the commit index. Its next heartbeat response shows
+// that.
 func (p *Progress) knows(args *raft.AppendEntriesRequest, timeout time.Duration) bool {
 	return p.matchedTerm == args.Term && p.matched == args.PrevLogEntry &&
 		p.toldTerm == args.Term && (p.told >= args.LeaderCommitIndex || mutant.On(mutant.CommitUntold)) &&

@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// follower answers as raft does: it takes everything that is not of an old term.
+// follower responds like raft: it accepts everything that is not from an old term.
 type follower struct {
 	term  atomic.Uint64
 	mute  atomic.Bool
@@ -31,7 +31,7 @@ func (f *follower) answer(rpc raft.RPC) (any, error) {
 	return &raft.AppendEntriesResponse{Term: max(f.term.Load(), a.Term), LastLog: 7, Success: a.Term >= f.term.Load()}, nil
 }
 
-// Heartbeats of many groups share messages, and each gets its own group's answer.
+// Heartbeats of many groups share messages, and each gets its own group's response.
 func TestHeartbeatsTogether(t *testing.T) {
 	const groups = 20
 	ps := testPeers(t, "n1", "n2")
@@ -93,9 +93,8 @@ func TestHeartbeatsTogether(t *testing.T) {
 	}
 }
 
-// Raft goes on telling a follower of an idle group what that knows. Such a message
-// is left out while the follower answers heartbeats of the same term, and says that
-// it knows.
+// Raft keeps sending the commit index to the followers of an idle group. Such a message is elided while the follower
+// responds to heartbeats of the same term and reports that index.
 func TestIdleGroupSendsNothing(t *testing.T) {
 	ps := testPeers(t, "n1", "n2")
 	o := RaftOptions{HeartbeatEvery: time.Millisecond, Timeout: 10 * time.Second}
@@ -148,7 +147,7 @@ func TestIdleGroupSendsNothing(t *testing.T) {
 		}
 	}
 
-	// A follower that does not answer heartbeats any more is asked itself.
+	// A follower that no longer responds to heartbeats is sent the message.
 	f.term.Store(0)
 	_, _ = send(idle)
 	_, _ = send(heartbeat)

@@ -13,49 +13,45 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// peerInfo is who is at the other end of a connection that it opened, or that
-// this node opened.
+// peerInfo identifies the node at the other end of an inbound or outbound connection.
 type peerInfo struct {
 	Cluster     string
 	Node        placement.NodeID
 	Incarnation string
-	Build       string // its version text, for people
-	Level       uint32 // the newest cluster level that it reads
-	Addr        string // where it listens for nodes; empty: it does not say
+	Build       string // its version string, for display
+	Level       uint32 // the highest cluster level that it supports
+	Addr        string // its peer address; empty: not advertised
 	Traces      bool   // its frames may carry a trace context
-	Messages    uint8  // the newest messages between nodes that it knows
+	Messages    uint8  // the newest set of peer messages that it supports
 }
 
-// From is the node at the other end.
+// From returns the ID of the node at the other end.
 func (p *peerInfo) From() placement.NodeID { return p.Node }
 
-// What nodes may send each other has grown. A build sends to an older one only
-// what that knows: nodes of two builds run side by side during an upgrade.
+// Versions of the set of peer messages. A node sends a peer only the messages that the peer supports, because two
+// builds run side by side during an upgrade.
 const (
 	messagesHeartbeats = 1 // api.KindRaftHeartbeats
 
 	latestMessages = messagesHeartbeats
 )
 
-// The hello between nodes, and its answer:
+// The hello is the handshake between nodes. Request and response have the same layout:
 //
 //	| version u8 = 3 | cluster str8 | node str8 | incarnation str8 | build str8 | level u32 | address str8 | traces u8 | messages u8 | later fields… |
 //
-// str8 is a length byte and that many bytes; the level is big-endian. A reader
-// ignores what follows the fields that it knows, so a field that an older node
-// can do without is appended and needs no new version. Messages is such a field;
-// without it the number is 0.
+// str8 is a length byte and that many bytes. The level is big-endian. A reader ignores anything after the fields that
+// it knows, so a field that older nodes do not need can be appended without a new version. messages is such a field,
+// and defaults to 0.
 //
-// Nodes whose hellos have different versions refuse each other: helloVersion
-// changes when their entries or messages do not fit together. Every version
-// begins with the same three strings, so that the refusal can name the node.
+// Nodes with different hello versions reject each other. helloVersion changes when log entries or messages become
+// incompatible. Every version begins with the same three strings, so that the rejection can name the node.
 const helloVersion = 3
 
-// refusedByVersion2 is in the answer of a node that speaks version 2 to any
-// other version.
+// rejectedByVersion2 is part of the error with which a version 2 node rejects any other version.
 const refusedByVersion2 = "hello of another version"
 
-// BuildError says that a peer's build and this one cannot run together.
+// BuildError reports that a peer's build is incompatible with this one.
 type BuildError struct {
 	Node  placement.NodeID // the peer
 	Newer bool             // its build is newer than this one, else older
@@ -80,7 +76,7 @@ func (p *Peers) appendHello(cluster string) []byte {
 	return append(b, 1, latestMessages) // traces, messages
 }
 
-// decodeHello reads a hello. Of another version it gives a *BuildError.
+// decodeHello decodes a hello. It returns a *BuildError for another version.
 func decodeHello(b []byte) (*peerInfo, error) {
 	if len(b) == 0 || b[0] == 0 {
 		return nil, bodyError("hello has no version")
@@ -123,11 +119,11 @@ func decodeHello(b []byte) (*peerInfo, error) {
 	return info, nil
 }
 
-// hello accepts a node of the same cluster, or of none.
+// hello serves the handshake. It accepts a node of the same cluster, or one that has not joined a cluster.
 func (p *Peers) hello(info *wire.ConnInfo, body []byte) ([]byte, *api.Error) {
 	from, err := decodeHello(body)
 	if other := (*BuildError)(nil); errors.As(err, &other) {
-		// The other node reads this: to it, this node is the peer.
+		// The other node receives this error, so reverse the point of view.
 		err = &BuildError{Node: p.o.NodeID, Newer: !other.Newer}
 	}
 	if err != nil {
@@ -154,7 +150,7 @@ func (p *Peers) hello(info *wire.ConnInfo, body []byte) ([]byte, *api.Error) {
 	return p.appendHello(own), nil
 }
 
-// tooOld says why a node's build cannot take part in the cluster; empty: it can.
+// tooOld returns why a node's build cannot take part in the cluster, or "" if it can.
 func (p *Peers) tooOld(n *peerInfo) string {
 	level := p.o.InForce()
 	if n.Cluster == "" || n.Level >= level {
@@ -163,8 +159,8 @@ func (p *Peers) tooOld(n *peerInfo) string {
 	return fmt.Sprintf("the build of node %s (%s) reads cluster levels up to %d, and the cluster is at level %d since its upgrade was finalized (start the node with a newer idb; its data is as it was)", n.Node, n.Build, n.Level, level)
 }
 
-// met notes where a node says that it listens: it may have moved, and the cluster may
-// have no majority that could learn of that.
+// noteAddress records the address that a node advertises. The node may have moved, and the placement group may lack
+// the quorum to record that.
 func (p *Peers) met(n *peerInfo) {
 	if n.Addr == "" || n.Cluster == "" {
 		return
@@ -174,16 +170,16 @@ func (p *Peers) met(n *peerInfo) {
 	p.heard[n.Node] = heard{n.Addr, n.Incarnation}
 }
 
-// Heard are the nodes of the cluster that have introduced themselves since this one
-// started. Its view may be older than they are.
+// Heard returns the cluster's nodes that have connected to this node since it started. They may be missing from its
+// own view of the cluster.
 func (p *Peers) Heard() []placement.NodeID {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	return slices.Sorted(maps.Keys(p.heard))
 }
 
-// refusal takes out what node held against the connection; before the hello
-// there is no request to be unsure of.
+// helloRejection extracts a node's reason for rejecting the connection. No request precedes the hello, so no outcome
+// can be unknown.
 func refusal(node placement.NodeID, err error) error {
 	if lost, ok := errors.AsType[*api.ConnError](err); ok && lost.Refusal() != nil {
 		err = lost.Refusal()

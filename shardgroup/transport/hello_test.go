@@ -14,8 +14,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// What build 0153f17 says, recorded: the first frame on a connection that its
-// node n1 opens, the hello in it, and its answer to a hello of another version.
+// Recorded from build 0153f17: the first frame on a connection that its node n1 opens, the hello in it, and its
+// response to a hello of another version.
 const (
 	releasedFrame   = "0000005640000000000003e8000000000001000002203431323064353734663635363335656535303764333861376166616163396562026e31203536393965303561376235616162346161326666393234356262386364323732"
 	releasedRefusal = "00000060400500000000000000000000000100009764d9477472616e73706f72743a2068656c6c6f206f6620616e6f746865722076657273696f6e202872756e207468652073616d652076657273696f6e206f6e20616c6c206e6f64657329a000000000"
@@ -31,8 +31,8 @@ func unhex(t *testing.T, s string) []byte {
 	return b
 }
 
-// A node of the released build and this one refuse each other, whoever
-// connects, and both name the other node and say what to do.
+// A node of the released build and this one reject each other, whichever connects. Both errors name the other node
+// and say what to do.
 func TestReleasedBuildIsRefused(t *testing.T) {
 	const todo = "stop all nodes, then start them all with the new build"
 	b := &book{addrs: map[placement.NodeID]string{}}
@@ -48,7 +48,7 @@ func TestReleasedBuildIsRefused(t *testing.T) {
 	if _, err := c.Write(unhex(t, releasedFrame)); err != nil {
 		t.Fatal(err)
 	}
-	answer, _ := io.ReadAll(c) // refused: n2 closes the connection
+	answer, _ := io.ReadAll(c) // rejected: n2 closes the connection
 	if want := "the build of node n2 is newer than this node's"; !bytes.Contains(answer, []byte(want)) || !bytes.Contains(answer, []byte(todo)) {
 		t.Errorf("n2 answers %q, want %q and %q", answer, want, todo)
 	}

@@ -21,9 +21,8 @@ type linkKey struct {
 	class class
 }
 
-// link is this node's way to another one, for one class of requests. It holds
-// at most one connection and dials when there is none: one caller dials, the
-// others wait for it.
+// link manages the connection to one peer for one class of requests. It holds at most one connection, and dials when
+// there is none. One caller dials while the others wait.
 type link struct {
 	p    *Peers
 	node placement.NodeID
@@ -31,31 +30,31 @@ type link struct {
 
 	mu      sync.Mutex
 	conn    *peerConn     // guarded by mu; nil: none
-	dialing chan struct{} // guarded by mu; closed when the dial is over
+	dialing chan struct{} // guarded by mu; closed when the dial in progress ends
 	err     error         // guarded by mu; of the last dial
 	failed  time.Time     // guarded by mu; when it failed
-	down    int           // guarded by mu; failures in a row
-	since   time.Time     // guarded by mu; the first of them
-	warned  bool          // guarded by mu; of them
+	down    int           // guarded by mu; consecutive failed dials
+	since   time.Time     // guarded by mu; time of the first of them
+	warned  bool          // guarded by mu; a warning about them was logged
 	closed  bool          // guarded by mu
 
-	toldBuild bool // guarded by mu; the log has that the peer's build does not fit
+	toldBuild bool // guarded by mu; an incompatible build was logged
 }
 
 // peerConn is a connection that this node opened.
 type peerConn struct {
 	*wire.Conn
 	peer    *peerInfo
-	cluster string // what this node said in its hello
+	cluster string // the cluster ID that this node sent in its hello
 
-	doubted atomic.Int64 // when doubt asked last, in nanoseconds
+	doubted atomic.Int64 // time of the last probe, in Unix nanoseconds
 
 	heartbeats heartbeats
 }
 
-// doubt is for who expects another incarnation of the peer. It may listen there by now: a machine
-// that has lost its power does not say that its connections have ended. So the peer has to give a
-// sign of life, or the connection is given up (peerKeepAlive).
+// probe pings the peer. It is called when a caller expects another incarnation, which may be listening at that
+// address by now: a machine that loses power does not close its connections. If the ping gets no response, the
+// connection is closed (peerKeepAlive).
 func (c *peerConn) doubt() {
 	now, last := time.Now().UnixNano(), c.doubted.Load()
 	if now-last > int64(peerKeepAlive) && c.doubted.CompareAndSwap(last, now) {
@@ -86,7 +85,7 @@ func (p *Peers) link(node placement.NodeID, c class) (*link, error) {
 	return l, nil
 }
 
-// conn is a connection to node that works, as far as is known.
+// conn returns a connection to node that is not known to have failed, and dials if necessary.
 func (p *Peers) conn(ctx context.Context, c class, node placement.NodeID, incarnation string) (*peerConn, error) {
 	l, err := p.link(node, c)
 	if err != nil {
@@ -107,8 +106,8 @@ func wrongIncarnation(node placement.NodeID, have, want string) error {
 	return fmt.Errorf("transport: node %s has incarnation %s, %s is a member (its data was wiped or replaced: start it with the directory that it had)", node, have, want)
 }
 
-// Unreachable says why there is no connection to a node: what its last dial
-// failed with. Nil: there is one, or nobody has needed one.
+// Unreachable returns the error of the last dial to a node. It returns nil if that dial succeeded or none was
+// attempted.
 func (p *Peers) Unreachable(node placement.NodeID) error {
 	for _, c := range []class{classControl, classCalls} {
 		p.mu.RLock()
@@ -127,8 +126,7 @@ func (p *Peers) Unreachable(node placement.NodeID) error {
 	return nil
 }
 
-// ready is the connection there is now; nil if there is none that works, as
-// far as is known.
+// ready returns the current connection without dialing, or nil if there is no usable one.
 func (l *link) ready() *peerConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -159,7 +157,7 @@ func (l *link) get(ctx context.Context) (*peerConn, error) {
 					l.mu.Unlock()
 					return c, nil
 				}
-				// This node has joined a cluster since: say so.
+				// This node has joined a cluster since the hello, so reconnect.
 			}
 			l.conn = nil
 			l.mu.Unlock()
@@ -184,8 +182,7 @@ func (l *link) get(ctx context.Context) (*peerConn, error) {
 		l.dialing = done
 		l.mu.Unlock()
 
-		// The dial is for everybody who waits, so it does not end with this
-		// caller's context.
+		// All waiters share the dial, so it must not end with this caller's context.
 		dctx, cancel := context.WithTimeout(l.p.ctx, l.p.o.DialTimeout)
 		c, err := l.p.dial(dctx, l.node, "")
 		cancel()
@@ -215,13 +212,12 @@ func (l *link) get(ctx context.Context) (*peerConn, error) {
 	}
 }
 
-// warnAfter is how long a peer may be away before that is a warning: one that
-// starts or is started again is not there for some seconds.
+// warnAfter is how long a peer may be unreachable before a warning is logged. A peer that starts or restarts is
+// unreachable for a few seconds.
 const warnAfter = 10 * time.Second
 
-// complainLocked counts and logs a dial that failed. A peer whose build does
-// not fit is an error at once, and is named once: it may be found only after
-// the peer was down.
+// logDialFailureLocked counts and logs a failed dial. An incompatible build is logged once as an error, without
+// delay. It has its own flag, because it may be discovered only after the peer was logged as down.
 func (l *link) complainLocked(err error) {
 	if l.down++; l.down == 1 {
 		l.since = l.failed
@@ -252,17 +248,17 @@ func (l *link) close() {
 		_ = c.Close()
 	}
 	if wait != nil {
-		<-wait // Cut has ended its context
+		<-wait // Isolate has canceled the dial's context
 	}
 }
 
-// peerKeepAlive is how long a peer that owes an answer may say nothing before
-// it is pinged; after as long again the connection is given up. After a network
-// partition an old connection is no use for many seconds, a new one is at once.
+// peerKeepAlive is how long a peer with an outstanding request may be silent before it is pinged. After the same time
+// again the connection is closed. When a network partition heals, an old connection stays unusable for many seconds,
+// but a new one works at once.
 const peerKeepAlive = 1500 * time.Millisecond
 
-// dial opens a connection to node and says hello on it. Where the node may be at several
-// addresses, it tries all at once: some of them may not answer at all.
+// dial connects to node and performs the handshake. If the node has several possible addresses, it tries them
+// concurrently, because some may never respond.
 func (p *Peers) dial(ctx context.Context, node placement.NodeID, incarnation string) (*peerConn, error) {
 	if p.isCut() {
 		return nil, errCut
@@ -273,10 +269,10 @@ func (p *Peers) dial(ctx context.Context, node placement.NodeID, incarnation str
 	said := p.heard[node]
 	p.mu.RUnlock()
 	if err != nil && must == "" {
-		must = said.incarnation // this node knows it from its own word alone
+		must = said.incarnation // the node's own hello is the only information
 	}
 	if must == "" || said.incarnation != must {
-		said.addr = "" // it may be one that was replaced
+		said.addr = "" // the address may belong to a replaced incarnation
 	}
 	var addrs []string
 	for _, at := range []string{addr, given, said.addr} {
@@ -293,7 +289,7 @@ func (p *Peers) dial(ctx context.Context, node placement.NodeID, incarnation str
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
-		at   int // of addrs
+		at   int // index in addrs
 		conn *peerConn
 		err  error
 	}
@@ -331,7 +327,7 @@ func (p *Peers) dialAt(ctx context.Context, node placement.NodeID, addr, incarna
 	nc, err := p.o.Dial(ctx, addr)
 	if err != nil {
 		if op, ok := errors.AsType[*net.OpError](err); ok {
-			err = op.Err // without the address, which is said already
+			err = op.Err // drop the address, which the message already has
 		}
 		return nil, fmt.Errorf("transport: node %s at %s: %w", node, addr, err)
 	}
@@ -351,7 +347,7 @@ func (p *Peers) dialAt(ctx context.Context, node placement.NodeID, addr, incarna
 	return pc, nil
 }
 
-// spanOf names the span that a request to another node belongs to.
+// spanOf returns the trace context for a request to another node.
 func spanOf(ctx context.Context) (trace.Context, bool) {
 	s := trace.Of(ctx)
 	return s.Context(), s != nil

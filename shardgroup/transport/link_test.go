@@ -10,8 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// A peer that does not answer is information until it has been away for long;
-// then it is one warning.
+// An unreachable peer is logged as info at first, and with one warning once that has lasted long.
 func TestPeerAway(t *testing.T) {
 	var b bytes.Buffer
 	l := &link{p: &Peers{log: hclog.New(&hclog.LoggerOptions{Output: &b, DisableTime: true})}, node: "n2", c: classControl}

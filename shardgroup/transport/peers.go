@@ -22,75 +22,71 @@ type Options struct {
 	NodeID placement.NodeID
 	// Incarnation changes when the node's data is wiped.
 	Incarnation string
-	// ClusterID is the cluster that the node belongs to; empty while it belongs
-	// to none. Nil: always empty. It may change once, from empty.
+	// ClusterID returns the node's cluster, or "" until it has joined one. The result may change once, from "". Nil
+	// means always "".
 	ClusterID func() string
-	// Build is this program's version text, for people.
+	// Build is this program's version string, for display.
 	Build string
-	// Level is the newest cluster level that this program reads.
+	// Level is the highest cluster level that this program supports.
 	Level uint32
-	// InForce is the cluster level as this node knows it. A node of the cluster that does
-	// not read it is refused, as a lost one is: it could not read the logs. Nil: 0.
+	// ClusterLevel returns the cluster level as this node knows it. A member that does not support that level could
+	// not read the logs, so it is rejected like a lost node. Nil means 0.
 	InForce func() uint32
 	// Listener is the peer port. Peers closes it.
 	Listener net.Listener
 	// Dial connects to an address. Nil: TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Admit refuses a connection to or from a node for what it shows of itself. Nil: none.
+	// Admit authenticates an inbound or outbound connection as that of the given node. Nil admits all.
 	Admit func(nc net.Conn, node placement.NodeID) error
-	// Resolve tells where a node listens for its peers.
+	// Resolve returns a node's peer address.
 	Resolve func(placement.NodeID) (addr string, err error)
-	// Given is another address at which a node may listen, and the incarnation that
-	// the cluster knows it by. It is dialed beside what Resolve tells, and only the
-	// node that is meant is taken. Empty: there is none, or it is not known. Nil: never any.
+	// AltAddress returns another address at which a node may listen, and the node's incarnation according to the
+	// cluster. The address is dialed in addition to that of Resolve, and only the expected node is accepted there.
+	// Either result is empty if it is not known. May be nil.
 	Given func(placement.NodeID) (addr, incarnation string)
-	// Address is where other nodes reach this one. It tells them when it connects.
-	// Empty: it does not.
+	// Address is the peer address that this node advertises in its hello. May be empty.
 	Address string
-	// Lost says why a node of this incarnation must not take part any more; empty: it
-	// may. It is called for every request and must be fast. Nil: all may.
+	// Lost returns why this incarnation of a node is banned from the cluster, or "" if it is not. It is called for
+	// every request and must be fast. Nil bans no node.
 	Lost func(n placement.NodeID, incarnation string) (why string)
-	// OnLost is told when another node says that of this one. Nil: nobody is.
+	// OnLost is called when a peer reports that this node is banned. May be nil.
 	OnLost func(error)
 	Logger hclog.Logger // nil: none
 
-	// DialTimeout is how long a connection may take, its hello included. Too
-	// short fails on a busy peer; too long holds up callers while a node is
-	// down. Zero means 1.5 s: TCP, TLS and the hello take three round trips, and
-	// none has been measured before the first connection.
+	// DialTimeout bounds a dial, including the hello. Too short fails on a busy peer; too long blocks callers while a
+	// node is down. Zero means 1.5 s: TCP, TLS and the hello take three round trips, and no round trip has been
+	// measured before the first connection.
 	DialTimeout time.Duration
-	// MaxConns is how many connections of other nodes are accepted; each node
-	// has four. MaxRefused is wire.ServerOptions'. Zero: that one's defaults.
+	// MaxConns bounds the inbound connections; each peer needs four. For MaxRefused, see wire.ServerOptions. Zero
+	// means the defaults of that type.
 	MaxConns, MaxRefused int
-	// Trace begins spans for the requests of other nodes (wire.ServerOptions), which then name their
-	// own. Nil: nobody traces.
+	// Trace starts spans for the requests of other nodes (wire.ServerOptions), and enables trace propagation between
+	// nodes. Nil disables tracing.
 	Trace func(f *wire.Frame, conn *wire.ConnInfo) *trace.Span
-	// Observe is told of every answered request; may be nil.
+	// Observe is called for every completed request. May be nil.
 	Observe func(wire.Observation)
 }
 
-// Handler answers a call of another node. An error that is an *api.Error is
-// sent as it is; any other as an internal error.
+// Handler serves a call from another node. An *api.Error is sent unchanged, and any other error as an internal error.
 type Handler func(ctx context.Context, from placement.NodeID, body []byte) ([]byte, error)
 
-// redialAfter is how long a failed dial is not repeated: callers that come
-// meanwhile get its error at once.
+// redialAfter is the minimum interval between failed dials. Callers in between get the last error at once.
 const redialAfter = 100 * time.Millisecond
 
 // maxPeerInFlight is how many requests one connection between nodes carries.
 // It is far above a client's: every group and every forwarded client shares it.
 const maxPeerInFlight = 16 << 10
 
-// class is what a connection is for.
+// class is the kind of traffic that a connection carries.
 type class uint8
 
 const (
 	classCalls   class = 1 // calls of other packages, forwarded clients
-	classControl class = 2 // heartbeats, votes, confirmations: small, and urgent
+	classControl class = 2 // heartbeats, votes, confirmations: small and urgent
 	classEntries class = 3 // log entries
 )
 
-// Peers is a node's connection to the others. It is safe for concurrent use.
+// Peers manages a node's connections to all other nodes. It is safe for concurrent use.
 type Peers struct {
 	o      Options
 	log    hclog.Logger
@@ -98,23 +94,23 @@ type Peers struct {
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 	bg     sync.WaitGroup // the accept loop
-	made   time.Time      // heartbeats go at multiples of their interval after it
+	made   time.Time      // the origin of the beats; see nextBeat
 
 	mu       sync.RWMutex
 	handlers map[api.Kind]Handler                 // guarded by mu
-	atOnce   [256]bool                            // guarded by mu; by kind: its handler does not wait
-	client   wire.Handler                         // guarded by mu; of client kinds, nil: none
+	atOnce   [256]bool                            // guarded by mu; by kind: the handler does not block
+	client   wire.Handler                         // guarded by mu; serves client kinds; may be nil
 	groups   map[placement.GroupID]*RaftTransport // guarded by mu
 	links    map[linkKey]*link                    // guarded by mu
-	heard    map[placement.NodeID]heard           // guarded by mu; where nodes said that they listen
+	heard    map[placement.NodeID]heard           // guarded by mu; from the hellos of peers
 	started  bool                                 // guarded by mu
-	cut      bool                                 // guarded by mu; nothing goes out any more
+	cut      bool                                 // guarded by mu; all traffic is stopped
 }
 
-// heard is what a node said of itself.
+// advertised holds the address and incarnation from a node's hello.
 type heard struct{ addr, incarnation string }
 
-// New makes the node's Peers. Nothing is served before Start.
+// New creates the node's Peers. Nothing is served before Start.
 func New(o Options) (*Peers, error) {
 	switch {
 	case o.NodeID == "" || len(o.NodeID) > 255:
@@ -186,8 +182,8 @@ func (p *Peers) Handle(kind api.Kind, h Handler) {
 	p.handlers[kind] = h
 }
 
-// HandleAtOnce is Handle for a handler that does not wait: it runs on the
-// goroutine that reads the connection.
+// HandleInline is Handle for a handler that does not block. The handler runs on the goroutine that reads the
+// connection.
 func (p *Peers) HandleAtOnce(kind api.Kind, h Handler) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -233,8 +229,8 @@ func (p *Peers) Close() error {
 	return err
 }
 
-// Cut stops all traffic at once, in both directions, and does not wait: the
-// node's disk cannot be trusted, so nothing it still decides may leave it.
+// Isolate stops all traffic in both directions at once, without waiting. It is for a node whose disk cannot be
+// trusted, so that none of its further decisions reaches a peer.
 func (p *Peers) Cut() {
 	p.mu.Lock()
 	p.cut = true
@@ -248,34 +244,31 @@ func (p *Peers) isCut() bool {
 	return p.cut
 }
 
-// Stats are the peer port's numbers.
+// Stats returns the statistics of the peer port.
 func (p *Peers) Stats() wire.ServerStats { return p.server.Stats() }
 
-// Call asks another node and waits for its answer, which belongs to the
-// caller. A refusal is an *api.Error; without an answer the error is an
-// *api.ConnError, whose Sent tells whether the request may have arrived, or
-// one of this package's that says why there is no connection.
+// Call sends a request to another node and waits for the response, which the caller owns. If the peer rejects the
+// request, the error is an *api.Error. If there is no response, it is an *api.ConnError, whose Sent reports whether
+// the request may have arrived, or the error of the dial.
 func (p *Peers) Call(ctx context.Context, node placement.NodeID, kind api.Kind, body []byte) ([]byte, error) {
 	return p.call(ctx, classCalls, node, "", kind, body)
 }
 
-// Greet connects to a node, if there is no connection, and says why that fails. It may
-// take as long as a dial.
+// Connect connects to a node unless a connection exists. It may take as long as a dial.
 func (p *Peers) Greet(ctx context.Context, node placement.NodeID) error {
 	_, err := p.conn(ctx, classControl, node, "")
 	return err
 }
 
-// CallIncarnation is Call for a caller that means one incarnation of the node
-// and no other. It goes beside Raft's heartbeats and is for small bodies.
+// CallIncarnation is Call for one specific incarnation of a node. It shares the connection with Raft's heartbeats, so
+// the body must be small.
 func (p *Peers) CallIncarnation(ctx context.Context, node placement.NodeID, incarnation string, kind api.Kind, body []byte) ([]byte, error) {
 	return p.call(ctx, classControl, node, incarnation, kind, body)
 }
 
-// Ask is CallIncarnation without waiting: answered is called once, by the
-// goroutine that reads the connection, and must not wait. Nil: there is no
-// connection now, or it is full; nothing was sent and answered is not called.
-// What it gives otherwise takes the caller off the request.
+// CallAsync is CallIncarnation without waiting. onResponse is called once, on the goroutine that reads the
+// connection, and must not block. The returned function cancels the call. It is nil if there is no usable connection
+// or the connection is full; then nothing was sent and onResponse is not called.
 func (p *Peers) Ask(node placement.NodeID, incarnation string, kind api.Kind, body []byte, answered func([]byte, error)) (forget func()) {
 	l, err := p.link(node, classControl)
 	if err != nil {
@@ -318,15 +311,15 @@ func (p *Peers) call(ctx context.Context, c class, node placement.NodeID, incarn
 
 var errCut = errors.New("transport: this node is cut off")
 
-// requests are those of other nodes.
+// requests is the wire.Handler for requests from other nodes.
 type requests struct{ p *Peers }
 
-// ServeWire answers one.
+// ServeWire serves one request.
 func (r requests) ServeWire(ctx context.Context, req *wire.Request, resp *wire.Responder) {
 	r.p.serve(ctx, req, resp)
 }
 
-// StartWire has those answered at once that can be.
+// StartWire selects inline execution for the kinds registered with HandleInline.
 func (r requests) StartWire(_ context.Context, req *wire.Request, _ *wire.Responder) wire.Start {
 	r.p.mu.RLock()
 	defer r.p.mu.RUnlock()
@@ -336,15 +329,15 @@ func (r requests) StartWire(_ context.Context, req *wire.Request, _ *wire.Respon
 	return wire.StartApart
 }
 
-// serve answers one request of another node.
+// serve dispatches one request from another node.
 func (p *Peers) serve(ctx context.Context, req *wire.Request, resp *wire.Responder) {
 	from, ok := req.Conn.Identity.(*peerInfo)
 	if !ok {
 		_ = resp.Fail(&api.Error{Code: api.CodeBadRequest, Message: "no hello"})
 		return
 	}
-	// A node that joined no cluster yet may ask what everybody may ask, and be
-	// adopted; it takes no part in Raft. It says hello again once it is adopted.
+	// A node that has not joined a cluster may make the requests that are open to all nodes, and may be adopted. It
+	// takes no part in Raft. It repeats the hello once it is adopted.
 	own := p.o.ClusterID()
 	if foreign(own, from.Cluster) {
 		_ = resp.Fail(&api.Error{Code: api.CodeWrongCluster, Message: wrongCluster(p.o.NodeID, own, from.Node, from.Cluster)})
@@ -381,11 +374,11 @@ func (p *Peers) serve(ctx context.Context, req *wire.Request, resp *wire.Respond
 	default:
 		err = &api.Error{Code: api.CodeUnsupported, Message: fmt.Sprintf("node %s does not serve requests of kind %d", p.o.NodeID, req.Kind)}
 	}
-	if p.isCut() { // since the request came
+	if p.isCut() { // while the request was being served
 		err = &api.Error{Code: api.CodeOutcomeUnknown, Message: fmt.Sprintf("node %s began to stop while it served the request (retry under the same request ID)", p.o.NodeID)}
 	}
 	if err != nil {
-		_ = resp.Fail(asWire(err)) // the connection is gone: nobody to tell
+		_ = resp.Fail(asWire(err)) // fails only if the connection is gone
 		return
 	}
 	_ = resp.Reply(body)
@@ -413,7 +406,7 @@ func (p *Peers) serveRaft(ctx context.Context, from *peerInfo, kind api.Kind, bo
 	return t.serve(ctx, from, kind, rest)
 }
 
-// asWire is an error as it is sent.
+// asWire converts an error to its wire form.
 func asWire(err error) *api.Error {
 	if w, ok := errors.AsType[*api.Error](err); ok {
 		return w

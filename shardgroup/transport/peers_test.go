@@ -84,7 +84,7 @@ func TestHello(t *testing.T) {
 	cases := []struct {
 		node        placement.NodeID
 		incarnation string
-		want        string // of the answer, or of the error
+		want        string // of the response, or of the error
 		code        api.Code
 	}{
 		{"n2", "", `n2 heard "hi" from n1`, 0},
@@ -293,7 +293,7 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// fakeRaft answers messages as a raft instance would.
+// fakeRaft responds to messages as a raft instance would.
 func fakeRaft(t testing.TB, rt *RaftTransport, answer func(raft.RPC) (any, error)) {
 	done := make(chan struct{})
 	t.Cleanup(func() { close(done) })
@@ -372,7 +372,7 @@ func TestRaftMessages(t *testing.T) {
 		t.Error("a full disk was not told")
 	}
 
-	// Refusing entries leaves heartbeats and votes alone.
+	// Rejecting entries does not affect heartbeats and votes.
 	b.RefuseEntries(errors.New("no room"))
 	if err := a.AppendEntries("n2@1", "n2", req, &resp); err == nil || !strings.Contains(err.Error(), "no room") {
 		t.Errorf("entries for a full disk: %v", err)
@@ -402,8 +402,7 @@ func TestRaftMessages(t *testing.T) {
 	}
 }
 
-// An append is cut to what one message may hold, and raft is told by the
-// shorter request.
+// An append is shortened to fit one message, and raft sees the shortened request.
 func TestAppendIsCut(t *testing.T) {
 	a, b := raftPair(t, RaftOptions{})
 	fakeRaft(t, b, func(rpc raft.RPC) (any, error) {
@@ -526,7 +525,7 @@ func TestSnapshotStream(t *testing.T) {
 	}
 }
 
-// sized is a snapshot that counts how often its size was asked for.
+// sized is a snapshot that counts the calls of Size.
 type sized struct {
 	*strings.Reader
 	asked int
@@ -537,8 +536,7 @@ func (s *sized) Size() (int64, error) {
 	return s.Reader.Size(), nil
 }
 
-// To find out a snapshot's size costs a walk over the whole state. That is not done again and again
-// for a follower that takes no snapshot.
+// Computing a snapshot's size scans the whole state. That is not repeated for a follower that rejects snapshots.
 func TestRefusedSnapshotIsNotMeasured(t *testing.T) {
 	a, b := raftPair(t, RaftOptions{})
 	fakeRaft(t, b, func(rpc raft.RPC) (any, error) { return &raft.InstallSnapshotResponse{Success: true}, nil })

@@ -18,9 +18,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// ServerID is a node's name in raft's configurations: the node, and the
-// incarnation of its data if one is known. A node that lost its data comes
-// back as another server and cannot vote twice in one term.
+// ServerID returns a node's ID in raft's configurations: the node ID, and the incarnation if one is known. A node
+// that lost its data returns as a different server, so it cannot vote twice in one term.
 func ServerID(n placement.NodeID, incarnation string) raft.ServerID {
 	if incarnation == "" {
 		return raft.ServerID(n)
@@ -34,78 +33,86 @@ func SplitServerID(id raft.ServerID) (n placement.NodeID, incarnation string) {
 	return placement.NodeID(node), inc
 }
 
-// SnapshotReceiver takes a group's snapshot before raft hears of it, so that
-// raft's loop does not stand still during the transfer.
+// SnapshotReceiver receives a group's snapshot before raft learns of it, so that raft's main loop is not blocked
+// during the transfer.
 type SnapshotReceiver interface {
-	// Ready says why no snapshot can be taken now, as far as that is known before one
-	// comes; nil: one can be.
+	// Ready returns an error if it is already known that a snapshot would be rejected.
 	Ready() error
-	// ReceiveSnapshot begins. meta is what raft will be told at the end.
+	// ReceiveSnapshot starts a transfer. meta is the request that raft gets at the end.
 	ReceiveSnapshot(meta *raft.InstallSnapshotRequest) (Staging, error)
 }
 
 // Staging is a snapshot that is being received. One goroutine at a time uses it.
 type Staging interface {
 	io.Writer
-	// Finish is called when all bytes were written. What it answers is given
-	// to raft, which copies it into its snapshot store; the reader's content
-	// is the receiver's own affair.
+	// Finish is called after the last write. Raft copies the returned reader into its snapshot store. The receiver
+	// defines the reader's content.
 	Finish() (io.Reader, error)
-	// Release is called exactly once, last, whatever happened.
+	// Release is called exactly once, as the last call, whether or not the transfer succeeded.
 	Release()
 }
 
-// RaftTransport is one group's raft.Transport.
+// RaftTransport implements one group's raft.Transport over the node's shared connections.
 //
-// SetHeartbeatHandler does nothing, on purpose: with the fast path that raft
-// asks for there, the term can rise on this package's goroutine while a
-// deposed leader's main loop still accepts entries, and replicas diverge for
-// good (hashicorp/raft issue 695). Every message, heartbeats too, goes to the
-// main loop through Consumer.
+// Raft treats each group as if it had the network to itself. The transport reduces the cost of that in AppendEntries,
+// which handles three cases:
 //
-// AppendEntriesPipeline is not supported, on purpose: with one message on its
-// way per follower, entries that arrive meanwhile go out together.
+//  1. Entries are sent in one message of at most maxAppendBytes. AppendEntriesPipeline is deliberately unsupported:
+//     with one message in flight per follower, the entries that arrive meanwhile are batched into the next.
+//  2. Heartbeats are coalesced with those of other groups (heartbeatQueue).
+//  3. A message with only the commit index is elided if the follower already knows it. In an idle group the call also
+//     blocks until there is a new entry (quiesce.go).
+//
+// Invariants:
+//
+//   - An acknowledgment of entries reaches the leader's raft only when they are durable on both the follower and the
+//     leader (RaftOptions.Durable).
+//   - A response that the transport synthesizes repeats only what the follower has recently confirmed in the same
+//     term.
+//   - Every message, including heartbeats, reaches raft's main loop through Consumer. SetHeartbeatHandler
+//     deliberately does nothing. With raft's fast path, the term can rise on this package's goroutine while a deposed
+//     leader's main loop still accepts entries, and replicas diverge permanently (hashicorp/raft issue 695).
+//   - After Shut no message is sent or delivered.
 type RaftTransport struct {
 	peers *Peers
 	group placement.GroupID
 	o     RaftOptions
 
 	rpc    chan raft.RPC
-	ctx    context.Context // ends with Shut: no message gets in or out any more
+	ctx    context.Context // canceled by Shut
 	cancel context.CancelFunc
 
-	// refuse, if set, is why entries are not taken at the moment.
-	servers atomic.Pointer[func() []raft.Server] // nil: raft does not run yet
+	servers atomic.Pointer[func() []raft.Server] // nil until raft runs
 
+	// rejectErr, if set, is the error with which entries are rejected.
 	refuse atomic.Pointer[error]
 	full   atomic.Bool // this node's disk is nearly full
 
-	// fast handles heartbeats beside the main loop. Never set: see above, and
-	// mutant.HeartbeatFastPath, which does it.
+	// fast is raft's heartbeat fast path. Only the injected bug mutant.HeartbeatFastPath sets it; see the type's
+	// comment.
 	fast atomic.Pointer[func(raft.RPC)]
 
-	// told is up to where this replica's raft knows, since it started, that its
-	// entries are committed.
+	// knownCommit is the highest commit index that this replica's raft has received since it started.
 	told atomic.Uint64
 
 	mu       sync.Mutex
 	streams  map[streamKey]*stream      // guarded by mu; snapshots being received
 	progress map[raft.ServerID]Progress // guarded by mu
-	stored   uint64                     // guarded by mu; where the log ends, see Stored
-	news     chan struct{}              // guarded by mu; closed by Stored; nil: no replication rests
+	stored   uint64                     // guarded by mu; the last log index; see Stored
+	news     chan struct{}              // guarded by mu; closed by Stored; nil: nothing is quiesced
 }
 
-// Progress is what a follower's last answer told.
+// Progress is a follower's state as of its last response.
 type Progress struct {
 	LastIndex uint64    // of its log
-	At        time.Time // when it answered
-	Success   bool      // it accepted what it was sent
+	At        time.Time // when it responded
+	Success   bool      // it accepted the request
 	Full      bool      // its disk is nearly full
-	Appends   uint64    // how many messages raft has got answered that were no heartbeats
+	Appends   uint64    // completed AppendEntries calls, excluding heartbeats
 
-	// What knows needs. The log agrees with the leader's up to matched.
+	// The state for isUpToDate. The follower's log matches the leader's up to matched.
 	matched, matchedTerm uint64
-	told, toldTerm       uint64 // heartbeatAnswer.commit, and the term of the heartbeat
+	told, toldTerm       uint64 // heartbeatResponse.commit, and that heartbeat's term
 	toldAt               time.Time
 }
 
@@ -114,44 +121,37 @@ var (
 	_ raft.WithPreVote = (*RaftTransport)(nil)
 )
 
-// RaftOptions are a group's.
+// RaftOptions configures one group's transport.
 type RaftOptions struct {
 	// Timeout is how long a message without entries may take. Zero means 1 s.
 	Timeout time.Duration
 	// RoundTrip extends the timeouts of messages.
 	RoundTrip placement.RoundTrip
-	// AppendTimeout is how long a message with entries may take, a slow
-	// follower's fsync included, beside the time that it is on its way. Zero means 10 s.
+	// AppendTimeout is how long a message with entries may take, including a slow follower's fsync but excluding the
+	// transfer time. Zero means 10 s.
 	AppendTimeout time.Duration
-	// HeartbeatEvery is how often heartbeats go to a node, those of all groups
-	// together. Zero: they go alone, when raft has them.
+	// HeartbeatEvery is the interval of coalesced heartbeats. Zero disables coalescing.
 	HeartbeatEvery time.Duration
 	// InstallTimeout is how long a follower may take to install a snapshot
 	// after the last byte. Zero means 2 min.
 	InstallTimeout time.Duration
-	// PlainIDs says that the group's members are known by their nodes alone,
-	// without incarnations.
+	// PlainIDs means that the group's server IDs have no incarnations.
 	PlainIDs bool
-	// Durable returns when this node's own log has everything up to index on
-	// disk. It is waited for before a follower's answer is given to raft, and
-	// before an answer leaves this node. Nil: StoreLogs waits.
+	// Durable waits until this node's log is on disk up to index. The transport calls it before it passes a
+	// follower's acknowledgment to raft, and before it sends one. Nil means that StoreLogs is synchronous.
 	Durable func(index uint64, cancel <-chan struct{}) error
-	// Room returns when this replica can take more entries, or when ctx ends. Nil: it
-	// always can.
+	// AwaitCapacity blocks until this replica can accept more entries, or ctx ends. May be nil.
 	Room func(ctx context.Context)
-	// MayVote says whether this replica may give votes and be told to lead. Nil: it
-	// may.
+	// MayVote reports whether this replica may grant votes and accept a leadership transfer. Nil means that it may.
 	MayVote func() bool
-	// MayRest says whether the replications of an idle group may rest (rest.go). Whoever sets it
-	// calls Stored for every entry. Nil: they never rest.
+	// MayQuiesce reports whether replication may quiesce while the group is idle (quiesce.go). A caller that sets it
+	// must call Stored after every append. Nil means never.
 	MayRest func() bool
-	// Receiver takes snapshots. Nil: they are received into memory, which is
-	// for small machines only (at most 64 MiB).
+	// Receiver receives snapshots. If it is nil, they are received into memory, up to MaxMemorySnapshot.
 	Receiver SnapshotReceiver
 }
 
-// Raft makes the transport of one group of this node. The group must not have
-// one already; Close ends it.
+// Raft creates the transport for one group of this node. The group must not have one already. Close releases it.
 func (p *Peers) Raft(g placement.GroupID, o RaftOptions) (*RaftTransport, error) {
 	o.Timeout = cmp.Or(o.Timeout, time.Second)
 	o.AppendTimeout = cmp.Or(o.AppendTimeout, 10*time.Second)
@@ -178,8 +178,7 @@ func (p *Peers) Raft(g placement.GroupID, o RaftOptions) (*RaftTransport, error)
 	return t, nil
 }
 
-// Shut stops messages in both directions: calls fail, and nothing that raft
-// still answers leaves the node. It does not wait.
+// Shut stops messages in both directions, without waiting. Calls fail, and raft's remaining responses are not sent.
 func (t *RaftTransport) Shut() {
 	t.cancel()
 	t.peers.mu.Lock()
@@ -189,8 +188,7 @@ func (t *RaftTransport) Shut() {
 	}
 }
 
-// Close is Shut, and ends the snapshots that are being received. Raft calls it
-// at the end of its shutdown.
+// Close calls Shut and aborts the snapshots that are being received. Raft calls it at the end of its shutdown.
 func (t *RaftTransport) Close() error {
 	t.Shut()
 	t.mu.Lock()
@@ -203,8 +201,8 @@ func (t *RaftTransport) Close() error {
 	return nil
 }
 
-// RefuseEntries makes this replica refuse entries and snapshots with err,
-// while heartbeats and votes go on; nil accepts them again.
+// RejectEntries makes this replica reject entries and snapshots with err, while heartbeats and votes continue. A nil
+// err accepts them again.
 func (t *RaftTransport) RefuseEntries(err error) {
 	if err == nil {
 		t.refuse.Store(nil)
@@ -213,17 +211,16 @@ func (t *RaftTransport) RefuseEntries(err error) {
 	t.refuse.Store(&err)
 }
 
-// SetFull tells the leaders of this group, with the next answer, whether this
-// node's disk is nearly full.
+// SetFull sets whether this node's responses report a nearly full disk to the group's leader.
 func (t *RaftTransport) SetFull(full bool) { t.full.Store(full) }
 
 // SetServers gives the transport a function that lists the group's members as the local raft knows them.
 func (t *RaftTransport) SetServers(of func() []raft.Server) { t.servers.Store(&of) }
 
-// candidate is the ID under which the local raft judges a candidate. Raft gives no vote to a node that
-// is no voter in the local configuration. A follower that was away while members changed has an old
-// configuration, and the group may need its vote for a majority. So the transport presents an unknown
-// candidate as a known voter, and only the logs decide.
+// candidate returns the ID under which the local raft evaluates a candidate. Raft grants no vote to a node that is
+// not a voter in the local configuration. A follower that missed a membership change has an old configuration, and
+// the group may need its vote for a quorum. So the transport presents an unknown candidate as a known voter, and only
+// the logs decide.
 func (t *RaftTransport) candidate(id raft.ServerID) raft.ServerID {
 	of := t.servers.Load()
 	if of == nil || mutant.On(mutant.StrangerRefused) {
@@ -242,18 +239,17 @@ func (t *RaftTransport) candidate(id raft.ServerID) raft.ServerID {
 	return known
 }
 
-// Progress is what a follower last answered to this node; the zero value if it
-// never did.
+// Progress returns a follower's progress, or the zero value if it has never responded.
 func (t *RaftTransport) Progress(id raft.ServerID) Progress {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.progress[id]
 }
 
-// Consumer is where raft takes its messages from.
+// Consumer returns the channel on which raft receives messages.
 func (t *RaftTransport) Consumer() <-chan raft.RPC { return t.rpc }
 
-// LocalAddr is the node's name: addresses are looked up when dialling.
+// LocalAddr returns the node ID. Network addresses are resolved when dialing.
 func (t *RaftTransport) LocalAddr() raft.ServerAddress { return raft.ServerAddress(t.peers.o.NodeID) }
 
 // EncodePeer is the server's address as bytes.
@@ -276,14 +272,13 @@ func (t *RaftTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress)
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// AppendEntries sends entries, or a heartbeat if there are none. It may send
-// fewer than it was given and cuts args.Entries to those; raft then sends the
-// rest by itself.
+// AppendEntries sends entries, or a heartbeat if there are none. It may send only a prefix and shorten args.Entries
+// to it. Raft then sends the rest.
 func (t *RaftTransport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if last := len(args.Entries) - 1; last >= 0 && args.Entries[last].Term > args.Term {
 		return errDeposed
 	}
-	// Raft leaves everything about the log out of its heartbeats.
+	// Raft's heartbeats have no log position and no commit index.
 	heartbeat := len(args.Entries) == 0 && args.PrevLogEntry == 0 && args.LeaderCommitIndex == 0
 	if heartbeat {
 		if a, together := t.heartbeatTogether(id, args); together {
@@ -320,7 +315,7 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, ar
 	}
 	t.note(id, a, func(p *Progress) {
 		if heartbeat {
-			p.toldTerm = 0 // it does not say what the follower knows
+			p.toldTerm = 0 // this response has no commit index
 			return
 		}
 		p.Appends++
@@ -328,7 +323,7 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, ar
 		if !p.Success {
 			return
 		}
-		// The answer's last index is from before the entries.
+		// The response's last index does not include the new entries.
 		p.LastIndex = max(p.LastIndex, lastOf(args))
 		if a.term == args.Term {
 			p.matched, p.matchedTerm = lastOf(args), args.Term
@@ -338,8 +333,8 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, ar
 	return nil
 }
 
-// onTheWay is how long a message may take to arrive over a thin line: the largest has a
-// minute, as package wire gives a frame.
+// transferTime returns how long a message may take over a slow link. The largest gets a minute, as a frame does in
+// package wire.
 func onTheWay(bytes int) time.Duration {
 	return time.Minute * time.Duration(bytes) / api.MaxFrameBytes
 }
@@ -354,7 +349,7 @@ func appendResponse(id raft.ServerID, a answer) raft.AppendEntriesResponse {
 	}
 }
 
-// spare says whether a message without entries can be left out, and counts it.
+// elide reports whether a message without entries can be skipped. If so, it counts the message as completed.
 func (t *RaftTransport) spare(id raft.ServerID, args *raft.AppendEntriesRequest) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -367,7 +362,7 @@ func (t *RaftTransport) spare(id raft.ServerID, args *raft.AppendEntriesRequest)
 	return true
 }
 
-// note takes a follower's answer into its progress.
+// note updates a follower's progress from a response.
 func (t *RaftTransport) note(id raft.ServerID, a answer, more func(*Progress)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -377,7 +372,7 @@ func (t *RaftTransport) note(id raft.ServerID, a answer, more func(*Progress)) {
 	t.progress[id] = p
 }
 
-// progressed notes a follower's answer to a heartbeat that went with others.
+// progressed updates a follower's progress from the response to a coalesced heartbeat.
 func (t *RaftTransport) progressed(id raft.ServerID, term uint64, a *heartbeatAnswer) {
 	t.note(id, a.answer, func(p *Progress) {
 		if p.toldTerm = 0; p.Success && a.term == term {
@@ -386,13 +381,12 @@ func (t *RaftTransport) progressed(id raft.ServerID, term uint64, a *heartbeatAn
 	})
 }
 
-// lastOf is the index up to which a follower that accepts a message has the
-// leader's log.
+// lastOf returns the index up to which a follower's log matches the leader's if it accepts the message.
 func lastOf(args *raft.AppendEntriesRequest) uint64 {
 	return args.PrevLogEntry + uint64(len(args.Entries))
 }
 
-// RequestVote asks for a vote.
+// RequestVote requests a vote.
 func (t *RaftTransport) RequestVote(id raft.ServerID, _ raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	a, err := t.call(classControl, id, api.KindRaftVote, appendVote(appendGroup(nil, t.group), args), t.o.Timeout)
 	if err != nil {
@@ -402,7 +396,7 @@ func (t *RaftTransport) RequestVote(id raft.ServerID, _ raft.ServerAddress, args
 	return nil
 }
 
-// RequestPreVote asks whether a vote would be given.
+// RequestPreVote requests a pre-vote.
 func (t *RaftTransport) RequestPreVote(id raft.ServerID, _ raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	a, err := t.call(classControl, id, api.KindRaftPreVote, appendPreVote(appendGroup(nil, t.group), args), t.o.Timeout)
 	if err != nil {
@@ -412,7 +406,7 @@ func (t *RaftTransport) RequestPreVote(id raft.ServerID, _ raft.ServerAddress, a
 	return nil
 }
 
-// TimeoutNow hands leadership over.
+// TimeoutNow makes the target of a leadership transfer start an election.
 func (t *RaftTransport) TimeoutNow(id raft.ServerID, _ raft.ServerAddress, _ *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	if _, err := t.call(classControl, id, api.KindRaftTimeout, appendGroup(nil, t.group), t.o.Timeout); err != nil {
 		return err
@@ -428,15 +422,15 @@ func header(id raft.ServerID) raft.RPCHeader {
 
 var errShut = errors.New("transport: group is stopped")
 
-// errBuilding: who lacks entries cannot lead.
+// errBuilding rejects a leadership transfer to a replica that may lack entries.
 var errBuilding = errors.New("transport: the replica is being built and cannot lead")
 
-// errDeposed: raft goes on sending for a moment after its leader was deposed, and
-// its log may have entries of the next leader by then. A follower that took them
-// under the old term would not know the term of its own log after a crash.
+// errDeposed stops a deposed leader from sending. Raft keeps replicating briefly after it is deposed, and its log may
+// already have entries of the next leader. A follower that accepted them under the old term would have entries newer
+// than its stored term after a crash.
 var errDeposed = errors.New("transport: the log has entries of a later leader")
 
-// call sends one of raft's messages and reads the answer.
+// call sends a Raft message and decodes the response.
 func (t *RaftTransport) call(c class, id raft.ServerID, kind api.Kind, body []byte, timeout time.Duration) (answer, error) {
 	b, err := t.send(c, id, kind, body, timeout)
 	if err != nil {
@@ -456,13 +450,13 @@ func (t *RaftTransport) send(c class, id raft.ServerID, kind api.Kind, body []by
 	if err != nil {
 		return nil, err
 	}
-	if t.ctx.Err() != nil { // raft is being stopped because its disk cannot be trusted
+	if t.ctx.Err() != nil { // raft may be stopping because its disk cannot be trusted
 		return nil, errShut
 	}
 	return b, nil
 }
 
-// serve answers one of raft's messages of another node.
+// serve handles a Raft message from another node.
 func (t *RaftTransport) serve(ctx context.Context, from *peerInfo, kind api.Kind, body []byte) ([]byte, error) {
 	if t.ctx.Err() != nil {
 		return nil, errShut
@@ -499,7 +493,8 @@ func (t *RaftTransport) serve(ctx context.Context, from *peerInfo, kind api.Kind
 			return nil, fmt.Errorf("transport: raft answered %T", resp)
 		}
 		if n := len(req.Entries); n > 0 && r.Success && t.o.Durable != nil {
-			// raft has skipped those that it had, from when this node led.
+			// Raft skips entries that it already has. If this node wrote them asynchronously as leader, they may not
+			// be durable yet.
 			if err := t.o.Durable(req.Entries[n-1].Index, t.ctx.Done()); err != nil {
 				return nil, err
 			}
@@ -556,7 +551,7 @@ func (t *RaftTransport) serve(ctx context.Context, from *peerInfo, kind api.Kind
 	}
 }
 
-// idOf is how a node is called in this group's configuration.
+// idOf returns a peer's server ID in this group's configuration.
 func (t *RaftTransport) idOf(from *peerInfo) raft.ServerID {
 	if t.o.PlainIDs {
 		return ServerID(from.Node, "")
@@ -564,7 +559,7 @@ func (t *RaftTransport) idOf(from *peerInfo) raft.ServerID {
 	return ServerID(from.Node, from.Incarnation)
 }
 
-// appended is raft's answer to entries or a heartbeat, as it is sent.
+// fromAppendEntriesResponse converts raft's response to its wire form, and adds the disk state.
 func (t *RaftTransport) appended(r *raft.AppendEntriesResponse) answer {
 	a := answer{term: r.Term, last: r.LastLog}
 	if r.Success {
@@ -579,7 +574,7 @@ func (t *RaftTransport) appended(r *raft.AppendEntriesResponse) answer {
 	return a
 }
 
-// learn raises told.
+// advanceKnownCommit raises knownCommit.
 func (t *RaftTransport) learn(commit uint64) {
 	for {
 		old := t.told.Load()
@@ -597,7 +592,7 @@ func granted(term uint64, yes bool) answer {
 	return a
 }
 
-// toRaft gives a message to raft's main loop and waits for what it says.
+// toRaft submits a message to raft's main loop and waits for the response.
 func (t *RaftTransport) toRaft(ctx context.Context, rpc raft.RPC) (any, error) {
 	ch, err := t.hand(ctx, rpc)
 	if err != nil {
@@ -606,8 +601,8 @@ func (t *RaftTransport) toRaft(ctx context.Context, rpc raft.RPC) (any, error) {
 	return t.answered(ctx, ch)
 }
 
-// offer is hand without waiting. The answer's channel is nil if the main loop is
-// busy, and rpc is to be handed over then.
+// trySubmit is submit without blocking. The returned channel is nil if the main loop is busy. The caller must then
+// pass the returned RPC to submit.
 func (t *RaftTransport) offer(rpc raft.RPC) (raft.RPC, <-chan raft.RPCResponse) {
 	if t.fast.Load() != nil {
 		return rpc, nil
@@ -622,7 +617,7 @@ func (t *RaftTransport) offer(rpc raft.RPC) (raft.RPC, <-chan raft.RPCResponse) 
 	}
 }
 
-// hand gives a message to raft's main loop, which answers it on the channel.
+// submit passes a message to raft's main loop, which responds on the returned channel.
 func (t *RaftTransport) hand(ctx context.Context, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
 	ch := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = ch
@@ -642,7 +637,7 @@ func (t *RaftTransport) hand(ctx context.Context, rpc raft.RPC) (<-chan raft.RPC
 	}
 }
 
-// answered waits for raft's answer to what hand gave to it.
+// awaitResponse waits for raft's response to a submitted message.
 func (t *RaftTransport) answered(ctx context.Context, ch <-chan raft.RPCResponse) (any, error) {
 	select {
 	case r := <-ch:
@@ -657,7 +652,7 @@ func (t *RaftTransport) answered(ctx context.Context, ch <-chan raft.RPCResponse
 	}
 }
 
-// buffers holds the memory that appends are encoded in; Call copies them.
+// buffers pools the encoding buffers of appends. They can be reused because Call copies the body.
 var buffers = sync.Pool{New: func() any { b := make([]byte, 0, 4<<10); return &b }}
 
 func getBuffer(size int) *[]byte {

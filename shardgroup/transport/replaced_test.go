@@ -11,8 +11,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// unplugged is a connection to a machine that may lose its power: then nothing comes any more, and
-// nobody says so.
+// unplugged is a connection to a machine that may lose power. The connection then goes silent without being closed.
 type unplugged struct {
 	net.Conn
 	off, closed chan struct{}
@@ -44,8 +43,8 @@ func (c *unplugged) Close() error {
 	return c.Conn.Close()
 }
 
-// TestReplacedBehindConnection: a machine loses its power and comes back with an empty disk. Who
-// still has a connection to the old node finds the new one.
+// TestReplacedBehindConnection: a machine loses power and returns with an empty disk. A peer that still has a
+// connection to the old node finds the new one.
 func TestReplacedBehindConnection(t *testing.T) {
 	b := &book{addrs: map[placement.NodeID]string{}}
 	old := b.start(t, "n2", "old", fixed("c"))

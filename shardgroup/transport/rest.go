@@ -6,18 +6,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft's replication to a follower of an idle group comes round every few hundred milliseconds,
-// at random, and each time wakes the node. The transport holds such a call until the group has
-// news: the replication rests.
+// In an idle group, raft's replication to each follower runs every few hundred milliseconds, at random times, and
+// wakes the node each time. The transport blocks such a call until the group has a new entry: replication is
+// quiesced.
 //
-// A leader steps down when raft has had no answer from a majority for a heartbeat timeout. While
-// the replications rest, raft gets only the answers to heartbeats, every second one of each
-// follower. So the followers alternate, and every beat brings raft a majority:
+// A leader steps down when raft has had no response from a quorum for a heartbeat timeout. While replication is
+// quiesced, raft gets only heartbeat responses, and only every second one of each follower. So the followers
+// alternate, and every beat gives raft a quorum:
 //
 //	beat          0   1   2   3
-//	raft hears    n2  n3  n2  n3
+//	response of   n2  n3  n2  n3
 
-// Stored tells the transport that the log ends at index now. Replications that rest go on.
+// Stored records that the log now ends at index, and wakes quiesced replication.
 func (t *RaftTransport) Stored(index uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -28,7 +28,7 @@ func (t *RaftTransport) Stored(index uint64) {
 	}
 }
 
-// rest holds a message without entries for as long as the group is idle.
+// quiesce blocks a message without entries for as long as the group is idle.
 func (t *RaftTransport) rest(id raft.ServerID, args *raft.AppendEntriesRequest) {
 	if t.o.MayRest == nil || t.o.HeartbeatEvery <= 0 || args.LeaderCommitIndex != args.PrevLogEntry {
 		return
@@ -39,7 +39,7 @@ func (t *RaftTransport) rest(id raft.ServerID, args *raft.AppendEntriesRequest) 
 			return
 		}
 		now := time.Now()
-		beat := time.NewTimer(t.peers.nextBeat(now, t.o.HeartbeatEvery).Sub(now)) // the node is awake then
+		beat := time.NewTimer(t.peers.nextBeat(now, t.o.HeartbeatEvery).Sub(now)) // the node is awake at a beat anyway
 		select {
 		case <-beat.C:
 			continue
@@ -51,9 +51,9 @@ func (t *RaftTransport) rest(id raft.ServerID, args *raft.AppendEntriesRequest) 
 	}
 }
 
-// idle returns a channel that the next entry closes, or nil if the group is not idle. A group is
-// idle if its log ends where the message says, and the follower and all other voters know that
-// and have answered the last heartbeat. Half of the other voters must make a majority with this one.
+// idle returns a channel that the next entry closes, or nil if the group is not idle. A group is idle if its log ends
+// at the message's position, and the follower and all other voters know that and have responded to the last
+// heartbeat. The number of voters must be odd, so that half of the other voters form a quorum with this one.
 func (t *RaftTransport) idle(id raft.ServerID, args *raft.AppendEntriesRequest) <-chan struct{} {
 	others := t.otherVoters()
 	if len(others)%2 != 0 {
@@ -75,7 +75,7 @@ func (t *RaftTransport) idle(id raft.ServerID, args *raft.AppendEntriesRequest) 
 	return t.news
 }
 
-// otherVoters are the group's voters on other nodes, in the order of the configuration.
+// otherVoters returns the group's voters on other nodes, in configuration order.
 func (t *RaftTransport) otherVoters() []raft.ServerID {
 	of := t.servers.Load()
 	if of == nil {

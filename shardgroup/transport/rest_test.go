@@ -41,7 +41,7 @@ type idleGroup struct {
 	leader    *RaftTransport
 	followers map[raft.ServerID]*follower
 	offered   atomic.Bool
-	heard     chan time.Time // when raft got the answer to a heartbeat
+	heard     chan time.Time // when raft got the response to a heartbeat
 }
 
 var idleMessage = raft.AppendEntriesRequest{Term: 3, PrevLogEntry: 7, PrevLogTerm: 3, LeaderCommitIndex: 7}
@@ -110,7 +110,7 @@ func (g *idleGroup) send(id raft.ServerID, a raft.AppendEntriesRequest) error {
 	return g.leader.AppendEntries(id, "", &a, new(raft.AppendEntriesResponse))
 }
 
-// beats returns when raft has got so many more answers, with their times.
+// beats waits until raft has got the given number of further responses, and returns their times.
 func (g *idleGroup) beats(n int) (at []time.Time) {
 	for range n {
 		at = append(at, <-g.heard)
@@ -119,8 +119,8 @@ func (g *idleGroup) beats(n int) (at []time.Time) {
 	return at
 }
 
-// The leader's raft hears of a majority at every beat, although it gets only every second answer
-// of each follower. The beats of all connections are the node's.
+// The leader's raft hears from a quorum at every beat, although it gets only every second response of each follower.
+// All connections of a node share the same beats.
 func TestFollowersAlternate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newIdleGroup(t)
@@ -133,8 +133,8 @@ func TestFollowersAlternate(t *testing.T) {
 	})
 }
 
-// A replication rests while the group is idle. It goes on at once for a new entry, and within
-// two beats when anything else changes.
+// Replication quiesces while the group is idle. It resumes at once for a new entry, and within two beats when
+// anything else changes.
 func TestReplicationRests(t *testing.T) {
 	for _, c := range []struct {
 		name   string

@@ -17,21 +17,20 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// pieceTimeout is how long one piece of a snapshot may take. A receiver that
-// needs longer for a megabyte is as good as dead.
+// chunkTimeout is how long one chunk of a snapshot may take. A receiver that needs longer for a megabyte is
+// considered failed.
 const pieceTimeout = 30 * time.Second
 
-// idleStream is after how long without a piece a snapshot that is being
-// received is given up. It is looked at when another one begins.
+// idleStream is how long an inbound snapshot may go without a chunk before it can be replaced. It is checked only
+// when another transfer begins.
 const idleStream = 2 * pieceTimeout
 
-// Sized is a snapshot that knows its size only after some work, which is not
-// done for a follower that cannot be reached.
+// Sized is a snapshot whose size is expensive to compute. The transport calls Size only after it has reached the
+// follower.
 type Sized interface{ Size() (int64, error) }
 
-// InstallSnapshot sends a snapshot. data is written by its WriteTo if it has
-// one, and its size is asked for if it is Sized. The follower's raft hears of
-// it when all of it has arrived.
+// InstallSnapshot sends a snapshot. It uses data's WriteTo method if there is one, and takes the size from data if it
+// is Sized. The follower's raft learns of the snapshot only when all of it has arrived.
 func (t *RaftTransport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	if args.LastLogTerm > args.Term {
 		return errDeposed
@@ -73,8 +72,7 @@ func (t *RaftTransport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, 
 	return nil
 }
 
-// pieceWriter cuts what is written to it into pieces and sends each. It has a
-// connection of its own.
+// chunkWriter splits a snapshot into chunks and sends them over a dedicated connection.
 type pieceWriter struct {
 	t      *RaftTransport
 	id     raft.ServerID
@@ -82,8 +80,8 @@ type pieceWriter struct {
 	conn   *peerConn
 
 	sent   int64  // acknowledged by the receiver, or in buf
-	buf    []byte // the piece that fills
-	answer []byte // to the last piece
+	buf    []byte // the chunk being filled
+	answer []byte // to the last chunk
 }
 
 func (w *pieceWriter) dial() (err error) {
@@ -101,7 +99,7 @@ func (w *pieceWriter) copy(data io.Reader) error {
 	return w.flush()
 }
 
-// Write collects bytes and sends every full piece.
+// Write buffers bytes and sends every full chunk.
 func (w *pieceWriter) Write(p []byte) (int, error) {
 	total := len(p)
 	for len(p) > 0 {
@@ -145,8 +143,8 @@ func (w *pieceWriter) send(step byte, rest []byte, timeout time.Duration) error 
 	return err
 }
 
-// probe asks whether the follower takes a snapshot now. It ends one that was never begun:
-// every build answers that with BadRequest, if it runs the group.
+// probe checks whether the follower would accept a snapshot now. It aborts a transfer that never began. Every build
+// responds to that with BadRequest, if it runs the group.
 func (w *pieceWriter) probe() error {
 	err := w.send(stepAbort, nil, pieceTimeout)
 	if api.CodeOf(err) == api.CodeBadRequest {
@@ -155,8 +153,7 @@ func (w *pieceWriter) probe() error {
 	return err
 }
 
-// abort tells the receiver that nothing more will come; it would find out by
-// itself, later.
+// abort tells the receiver that the transfer has ended. Otherwise the receiver would notice only later.
 func (w *pieceWriter) abort() {
 	if w.conn != nil {
 		_ = w.send(stepAbort, nil, time.Second)
@@ -169,23 +166,23 @@ func (w *pieceWriter) close() {
 	}
 }
 
-// streamKey names a snapshot that is being received.
+// streamKey identifies an inbound snapshot.
 type streamKey struct {
 	from   placement.NodeID
 	stream uint64
 }
 
-// stream is one of them.
+// stream is an inbound snapshot.
 type stream struct {
 	meta raft.InstallSnapshotRequest // constant
-	last atomic.Int64                // when a piece came last, unix nanoseconds
+	last atomic.Int64                // arrival of the last chunk, in Unix nanoseconds
 
 	mu      sync.Mutex
 	staging Staging // guarded by mu; nil: ended
 	got     int64   // guarded by mu
 }
 
-// end releases the staging; only the first call does something.
+// end releases the staging. Only the first call has an effect.
 func (s *stream) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -199,7 +196,7 @@ func (s *stream) endLocked() {
 	}
 }
 
-// servePiece takes one piece of a snapshot.
+// serveChunk handles one chunk of a snapshot.
 func (t *RaftTransport) servePiece(ctx context.Context, from *peerInfo, body []byte) ([]byte, error) {
 	if len(body) < pieceHeader {
 		return nil, bodyError("snapshot piece of %d bytes is too short", len(body))
@@ -249,7 +246,7 @@ func (t *RaftTransport) servePiece(ctx context.Context, from *peerInfo, body []b
 	}
 }
 
-// ready says why this replica takes no snapshot now.
+// ready returns an error if this replica cannot accept a snapshot now.
 func (t *RaftTransport) ready() error {
 	if why := t.refuse.Load(); why != nil {
 		return *why
@@ -269,8 +266,8 @@ func (t *RaftTransport) beginStream(key streamKey, from *peerInfo, body []byte) 
 	s.meta.RPCHeader = header(t.idOf(from))
 	s.meta.Leader = s.meta.Addr
 
-	// One at a time: a second one is from another leader, or the first one's
-	// sender gave up without a word.
+	// Only one transfer runs at a time. A second one is from another leader, or the first one's sender gave up
+	// without an abort.
 	t.mu.Lock()
 	var old []*stream
 	for k, o := range t.streams {
@@ -328,7 +325,7 @@ func (s *stream) takeLocked(body []byte) error {
 	return nil
 }
 
-// finishStream hands the complete snapshot to raft.
+// finishStream passes the complete snapshot to raft.
 func (t *RaftTransport) finishStream(ctx context.Context, s *stream, body []byte) ([]byte, error) {
 	if len(body) != 8 || binary.BigEndian.Uint64(body) != uint64(s.got) || s.got != s.meta.Size {
 		return nil, bodyError("snapshot ends after %d bytes, %d were announced", s.got, s.meta.Size)
