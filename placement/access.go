@@ -11,29 +11,29 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// Users and roles. While a cluster has no user, everybody may do everything. The first user
-// administers the others.
+// This file has users and roles. A cluster without users permits every operation. The first user must be able to
+// administer the others.
 
-// User is somebody who may log in, and what checks the password.
+// User is an account, with the credentials that verify its password.
 type User struct {
 	api.User
 	Credentials api.Credentials
 }
 
-// SetAccess changes a user or a role. Under one Request it is done once.
+// SetAccess changes a user or a role. It is applied at most once per Request.
 type SetAccess struct {
 	api.AccessRequest
-	// Nodes is how nodes log in to each other from now on, if there is nothing yet.
+	// Nodes becomes State.NodeLogin if that is not set yet.
 	Nodes NodeLogin
 }
 
-// NodeLogin is a password that only nodes know, and what checks it.
+// NodeLogin is a password that only nodes know, and the credentials that verify it.
 type NodeLogin struct {
 	Password    string
 	Credentials api.Credentials
 }
 
-// name is whose request it is, for the answers that are remembered.
+// name identifies the subject of the request in its stored result.
 func (c *SetAccess) name() string {
 	return fmt.Sprint(c.Change, c.User.Name, "/", c.Role.Name, "/", c.Provider.Name)
 }
@@ -43,7 +43,7 @@ const (
 	MaxUsers  = 10_000
 	maxRoles  = 1000
 	maxGrants = 1000 // of one role, and roles of one user
-	// MaxAccessName is how long names of users and roles are, in bytes.
+	// MaxAccessName bounds the names of users and roles, in bytes.
 	MaxAccessName = 128
 )
 
@@ -77,8 +77,8 @@ func (s *State) Role(name string) (*api.Role, bool) {
 
 var builtIn = api.BuiltInRoles()
 
-// Allowed says whether a user has one of some rights on a collection and all of its documents;
-// empty: on the cluster.
+// Allowed reports whether a user has any of the permissions on all documents of a collection. An empty collection
+// name means the cluster.
 func (s *State) Allowed(u *User, rights api.Rights, collection string) bool {
 	for g := range s.grants(u, rights, collection) {
 		if g.Prefix == "" {
@@ -88,12 +88,12 @@ func (s *State) Allowed(u *User, rights api.Rights, collection string) bool {
 	return false
 }
 
-// Prefixes are those of the IDs of the documents that a user has one of some rights on, who has it
-// not on all of the collection.
+// Prefixes returns the ID prefixes of the documents on which a user has any of the permissions. It is for a user who
+// is not Allowed on the whole collection.
 func (s *State) Prefixes(u *User, rights api.Rights, collection string) (all []string) {
 	for g := range s.grants(u, rights, collection) {
 		if slices.ContainsFunc(all, func(p string) bool { return strings.HasPrefix(g.Prefix, p) }) {
-			continue // within another
+			continue // covered by another prefix
 		}
 		all = append(slices.DeleteFunc(all, func(p string) bool { return strings.HasPrefix(p, g.Prefix) }), g.Prefix)
 	}
@@ -101,7 +101,7 @@ func (s *State) Prefixes(u *User, rights api.Rights, collection string) (all []s
 	return all
 }
 
-// AccessOf is what concerns one user: the user, and the roles that the user has.
+// AccessOf returns a user and the definitions of the user's roles, except those that are built in.
 func (s *State) AccessOf(u *User) *api.AccessReply {
 	reply := &api.AccessReply{Users: []api.User{u.User}}
 	for _, name := range u.Roles {
@@ -139,7 +139,8 @@ func (c *SetAccess) apply(s *State) *Result {
 	if s.Level < Level2 {
 		return refuse(api.CodeUnavailable, "there can be no users while some nodes run an older version (upgrade them, then retry)")
 	}
-	if (c.isOfKey() || c.hasSignOn() || c.editsRoles()) && s.Level < Level4 { // an older gateway has proposed it, and older replicas answer so
+	// An older gateway can propose these, and older replicas reject them in this way.
+	if (c.isOfKey() || c.hasSignOn() || c.editsRoles()) && s.Level < Level4 {
 		return unknownChange(c.Change)
 	}
 	var r *Result
@@ -228,7 +229,7 @@ func noUser(name string) *Result {
 	return refuse(api.CodeNotFound, "there is no user %s (idb user list has all)", name)
 }
 
-// putUser checks users[i], which is new or changed, and takes the users.
+// putUser validates users[i], which is new or changed, and stores users.
 func (s *State) putUser(users []User, i int) *Result {
 	if bad := s.badUser(&users[i]); bad != nil {
 		return bad
@@ -236,7 +237,7 @@ func (s *State) putUser(users []User, i int) *Result {
 	return s.withAccess(users, s.Roles)
 }
 
-// badUser refuses a user who is not as a user has to be, and puts the roles in order.
+// badUser rejects an invalid user. It also sorts and deduplicates the user's roles.
 func (s *State) badUser(u *User) *Result {
 	u.Roles = slices.Clone(u.Roles)
 	slices.Sort(u.Roles)
@@ -261,7 +262,7 @@ func (s *State) badUser(u *User) *Result {
 	return nil
 }
 
-// restoreAccess takes users, roles and providers of a copy, all or none of them.
+// restoreAccess restores the users, roles and providers of a backup, atomically.
 func (s *State) restoreAccess(all *api.AccessState) *Result {
 	if len(s.Users) > 0 {
 		return refuse(api.CodeAlreadyExists, "the cluster has users, and keeps them (restore into one that has none)")
@@ -347,7 +348,7 @@ func (s *State) setRole(c *SetAccess) *Result {
 	return s.withAccess(s.Users, roles)
 }
 
-// changeGrants adds grants to those of a role, or takes them away.
+// changeGrants adds grants to a role, or revokes them.
 func (s *State) changeGrants(c *SetAccess) *Result {
 	if s.Level < Level3 {
 		return refuse(api.CodeUnavailable, "single rights cannot be changed while some nodes run an older version (upgrade them, then retry)")
@@ -396,7 +397,7 @@ func unknownChange(change api.AccessChange) *Result {
 	return refuse(api.CodeUnsupported, "this cluster does not know the change %d of users and roles (upgrade it)", change)
 }
 
-// withAccess replaces users and roles, if somebody can change them afterwards.
+// withAccess replaces the users and roles, unless no user could administer them afterwards.
 func (s *State) withAccess(users []User, roles []api.Role) *Result {
 	next := State{Users: users, Roles: roles}
 	administered := slices.ContainsFunc(users, func(u User) bool { return !s.isKey(u.Name) && next.Allowed(&u, api.RightUsers, "") })
@@ -438,7 +439,7 @@ func (f *codec) role(r *api.Role) {
 	})
 }
 
-// guarded says that there is something for access to encode.
+// hasAccessControl reports whether codec.access has anything to encode.
 func (s *State) guarded() bool {
 	return len(s.Users)+len(s.Roles)+len(s.Providers)+len(s.Ended) > 0 || s.NodeLogin.Password != ""
 }

@@ -9,22 +9,19 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// MaxAnswers is how many answers are remembered. With fewer, a retry is sooner
-// refused as expired; each is about a hundred bytes of every snapshot.
+// MaxStoredResults bounds the resultTable. A lower value rejects retries as expired sooner. Each result adds about a
+// hundred bytes to every snapshot.
 const MaxAnswers = 16_384
 
-// answers is what was answered to requests, so that another attempt of one is
-// answered the same and does nothing.
+// resultTable stores the results of requests by request ID, so that a retry gets the same result and has no effect.
 //
-// Invariant: list is ordered by ID; an ID that was ever answered is in it, or
-// its time is below horizon.
+// Invariant: list is ordered by ID. An ID whose result was ever stored is in list, or its time is below horizon.
 type answers struct {
 	list    []answered
 	horizon uint64
 }
 
-// answered is one request and its answer. Kind and name are the request's: an
-// ID that comes back with others was used twice.
+// storedResult is a request and its result. kind and name detect an ID that is reused for another request.
 type answered struct {
 	id         api.RequestID
 	kind       byte
@@ -45,8 +42,8 @@ func (a *answers) search(id api.RequestID) (int, bool) {
 	return slices.BinarySearchFunc(a.list, id, func(x answered, id api.RequestID) int { return compareRequests(x.id, id) })
 }
 
-// find is the answer to an earlier attempt, or the refusal of an ID that can
-// not be run; nil: it is new.
+// find returns the result of an earlier attempt, or a rejection if the ID is missing, expired or reused. It returns
+// nil for a new request.
 func (a *answers) find(id api.RequestID, kind byte, name string) *Result {
 	if id == (api.RequestID{}) {
 		return refuse(api.CodeBadRequest, "the request has no request ID")
@@ -65,7 +62,7 @@ func (a *answers) find(id api.RequestID, kind byte, name string) *Result {
 	return &Result{Code: x.code, Message: x.message, Collection: x.collection}
 }
 
-// keep remembers an answer, and forgets the oldest if there are too many.
+// store adds a result, and evicts the oldest ones if there are too many.
 func (a *answers) keep(id api.RequestID, kind byte, name string, r *Result) {
 	i, found := a.search(id)
 	if found {
@@ -97,7 +94,7 @@ func (f *codec) answers(a *answers) {
 	}
 }
 
-// request is an ID as its time and 16 bytes.
+// request visits a request ID: its time and 16 random bytes.
 func (f *codec) request(id *api.RequestID) {
 	number(f, &id.Time)
 	for i := range id.Random {

@@ -11,19 +11,18 @@ import (
 	"github.com/impossibledb/idb/client/audit"
 )
 
-// The placement group's chain of audit records (client/audit) has logins, refusals and
-// administration. A command that says who asked for it (Command.By) is recorded in the entry that
-// carries it out, with its outcome. Logins and refusals come as Record. The chain is part of the
-// snapshot, but not of the state that watchers get.
+// The placement group's hash chain of audit records (client/audit) has logins, denied requests and administration. A
+// command with a principal (Command.By) is recorded with its outcome, in the entry that applies it. Logins and denied
+// requests arrive in Record commands. The chain is part of the snapshot, but not of the state that watchers receive.
 
-// Record appends audit records of one node. A batch that comes again does nothing.
+// Record appends audit records of one node. A repeated batch has no effect.
 type Record struct {
 	Node    NodeID
-	Batch   uint64 // larger than that of the node's batch before
+	Batch   uint64 // larger than that of the node's previous batch
 	Records []audit.Record
 }
 
-// SetAudit says which uses of a collection are recorded. Under one Request it is done once.
+// SetAudit sets which operations on a collection are audited. It is applied at most once per Request.
 type SetAudit struct {
 	Request    api.RequestID
 	Collection string
@@ -52,14 +51,14 @@ func (c *SetAudit) apply(s *State) *Result {
 	}
 	changed := s.alter(old)
 	changed.Audit, changed.IndexesAt, changed.Unheard = s.auditOf(old, c.Audit), s.Catalog, s.groupIDs()
-	if c.Audit&api.AuditWrites&^old.Audit.Audited != 0 { // writes that were routed earlier may not say who writes
+	if c.Audit&api.AuditWrites&^old.Audit.Audited != 0 { // writes that were routed earlier may lack their principal
 		s.Epoch++
 		changed.Epoch = s.Epoch
 	}
 	return s.put(changed)
 }
 
-// auditName is the collection's name for groups that have to record its writes.
+// auditName returns the collection's name if groups must audit its writes, and otherwise "".
 func (c *Collection) auditName() string {
 	if c.Audit.Audited&api.AuditWrites == 0 {
 		return ""
@@ -67,40 +66,41 @@ func (c *Collection) auditName() string {
 	return c.Name
 }
 
-// Audits says that some collection is audited, or that all new ones are.
+// Audits reports whether some collection is audited, or all new ones will be.
 func (v *View) Audits() bool { return v.audits }
 
-// maxAuditBytes bounds the chain, for all members have it in memory and in their snapshots.
+// maxAuditBytes bounds the chain, because all members have it in memory and in their snapshots.
 const maxAuditBytes = 16 << 20
 
-// auditLog is the chain.
+// auditLog is the chain of audit records.
 type auditLog struct {
-	kept, head audit.Head // the last record that was removed, and the last
-	list       [][]byte   // as they are stored
+	kept, head audit.Head // the last record that was removed, and the newest one
+	list       [][]byte   // the records in their stored form
 	bytes      uint64
 	batches    []nodeBatch // the last Record of each node, in the order of their names
-	// moments tell how old records are, for timestamps can jump by years. They are in order, and the
-	// last one is how long the chain has been watched.
+	// markers give the age of records in elapsed time, because timestamps can jump by years. They are in order, and
+	// the last one has the total elapsed time.
 	moments []auditMoment
 }
 
-// auditMoment says that the chain ended with a record when it had been watched for so many seconds.
+// auditTimeMarker has the number of the last record after a number of elapsed seconds.
 type auditMoment struct{ elapsed, last uint64 }
 
-// AgeAudit notes how many seconds the placement group's chain has been watched, and removes what is
-// older than the settings allow. The leader counts them (Service.AgeAudit).
+// AgeAudit advances the elapsed time of the audit log, in seconds, and removes the records that are older than the
+// settings allow. The leader measures the time (Service.AgeAudit).
 type AgeAudit struct{ Elapsed uint64 }
 
 func (*AgeAudit) traits() traits {
 	return traits{kind: kindAgeAudit, version: accessVersion, level: Level1}
 }
 
-// apply is not reached, because the machine's step adds the command to the audit log.
+// apply is not reached, because Machine.step applies the command to the audit log.
 func (*AgeAudit) apply(*State) *Result { return rejectEmpty() }
 
 func (c *AgeAudit) fields(f *codec) { number(f, &c.Elapsed) }
 
-// maxMoments bounds the moments: a sixteenth of the age lies between two, unless it was changed.
+// maxAuditMarkers bounds the time markers. The leader adds one per sixteenth of the maximum age, and at least one per
+// hour.
 const maxMoments = 64
 
 type nodeBatch struct {
@@ -108,7 +108,7 @@ type nodeBatch struct {
 	batch uint64
 }
 
-// take appends the records of a batch, once.
+// addBatch appends the records of a batch, unless it was appended before.
 func (l *auditLog) take(c *Record, s *api.Settings) {
 	i, found := slices.BinarySearchFunc(l.batches, c.Node, func(b nodeBatch, n NodeID) int { return strings.Compare(string(b.node), string(n)) })
 	switch {
@@ -136,7 +136,7 @@ func (l *auditLog) add(r *audit.Record, s *api.Settings) {
 func (l *auditLog) removeFirst() bool {
 	old, _, err := audit.ReadStored(l.list[0])
 	if err != nil {
-		return false // it was made here
+		return false // cannot happen: the record was encoded here
 	}
 	l.kept = old.Head()
 	l.bytes -= uint64(len(l.list[0]))
@@ -145,15 +145,15 @@ func (l *auditLog) removeFirst() bool {
 	return true
 }
 
-// grow takes a moment, and removes the records that are old enough by it. One that comes late, from a
-// leader that was replaced, changes nothing.
+// expire adds a time marker, and removes the records that have reached the maximum age. A late command from a deposed
+// leader has no effect.
 func (l *auditLog) grow(c *AgeAudit, s *api.Settings) {
 	if c.Elapsed <= l.elapsed() {
 		return
 	}
 	moments := append(slices.Clone(l.moments), auditMoment{c.Elapsed, l.head.Number})
 	_, age := s.AuditLimits()
-	past := 0 // moments that are old enough
+	past := 0 // markers that have reached the maximum age
 	for past < len(moments) && moments[past].elapsed+uint64(age/time.Second) <= c.Elapsed {
 		past++
 	}
@@ -171,16 +171,16 @@ func (l *auditLog) elapsed() uint64 {
 	return l.moments[len(l.moments)-1].elapsed
 }
 
-// auditAge is how long the chain has been watched, by its last moment. waits says that it has records.
+// auditAge returns the elapsed time of the last marker, and whether the audit log has records.
 func (m *Machine) auditAge() (elapsed uint64, waits bool) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
 	return m.audit.elapsed(), len(m.audit.list) > 0
 }
 
-// AgeAudit has the placement group's audit records grow old, until ctx ends. leads says that this node
-// leads the group. Every node counts the time since the last moment, so that a new leader goes on. If all
-// nodes were down, that time is missing, and records are kept longer.
+// AgeAudit periodically proposes the AgeAudit command, until ctx ends. leads reports whether this node leads the
+// placement group. Every member measures the time since the last marker, so that a new leader can continue. Time
+// during which all members were down is not counted, so records are then retained longer.
 func (s *Service) AgeAudit(ctx context.Context, leads func() bool) {
 	known, since := uint64(0), time.Now()
 	for {
@@ -200,7 +200,8 @@ func (s *Service) AgeAudit(ctx context.Context, leads func() bool) {
 			known, since = elapsed, time.Now()
 		}
 		if passed := time.Since(since); waits && passed >= every && leads() {
-			_, _ = s.Propose(ctx, Command{AgeAudit: &AgeAudit{elapsed + uint64(passed/time.Second)}}) // or at the next look
+			// A failed proposal is retried at the next tick.
+			_, _ = s.Propose(ctx, Command{AgeAudit: &AgeAudit{elapsed + uint64(passed/time.Second)}})
 		}
 	}
 }
@@ -216,7 +217,7 @@ func fromLevel3(s *State, action, detail string) (string, string, string) {
 	return action, "", detail
 }
 
-// record notes what became of a command that somebody asked for.
+// record appends the audit record of a command that has a principal.
 func (m *Machine) record(s *State, c *Command, r *Result) {
 	if c.By == "" || s.Level < Level2 || r.Code == api.CodeUnavailable {
 		return
@@ -254,12 +255,12 @@ func (c *SetAccess) describeFirst(s *State) (action, collection, detail string) 
 	return "change users", "", ""
 }
 
-// Audit reads the chain from a record on, up to about maxBytes.
+// Audit returns the audit records from the number from on, up to about maxBytes.
 func (m *Machine) Audit(from uint64, maxBytes int) *api.AuditPage {
 	m.applying.Lock()
 	defer m.applying.Unlock()
 	l := &m.audit
-	kept, head := l.kept, l.head // copies: the page is encoded while Apply goes on
+	kept, head := l.kept, l.head // copied, because the page is encoded while Apply continues
 	page := &api.AuditPage{
 		Kept: kept.Number, KeptHash: kept.Hash[:], Last: head.Number, LastHash: head.Hash[:], Bytes: l.bytes,
 	}
@@ -272,8 +273,8 @@ func (m *Machine) Audit(from uint64, maxBytes int) *api.AuditPage {
 	return page
 }
 
-// The chain ends the record of a snapshot that has one: kept, head, the nodes' batches,
-// the moments, and the records.
+// auditLog visits the chain, which ends the record of a snapshot that has one: kept, head, the nodes' batches, the
+// time markers, and the records.
 func (f *codec) auditLog(l *auditLog) {
 	if !f.since(accessVersion, l.head.Number != 0) {
 		return
@@ -301,8 +302,8 @@ func (f *codec) auditLog(l *auditLog) {
 	}
 }
 
-// audits is what a state has on the audit of collections, and of the settings what the first releases
-// had not. It follows users and roles.
+// audits visits the auditing of collections, and the settings that the first releases lacked. It follows the users
+// and roles.
 func (f *codec) audits(s *State, all []*Collection) {
 	f.moreSettings(&s.Settings)
 	for _, c := range all {
@@ -312,7 +313,7 @@ func (f *codec) audits(s *State, all []*Collection) {
 	}
 }
 
-// audited says that there is something for audits to encode.
+// audited reports whether codec.audits has anything to encode.
 func (s *State) audited(all []*Collection) bool {
 	return s.Settings.More() || slices.ContainsFunc(all, func(c *Collection) bool { return c.Audit.Audited != 0 || c.Epoch != 0 || len(c.Unheard) > 0 })
 }
@@ -345,7 +346,7 @@ func (c *Record) fields(f *codec) {
 	each(f, &c.Records, func(r *audit.Record) { custom(f, r, audit.AppendEvent, audit.ReadEvent) })
 }
 
-// attributed visits a command with the one who asked for it.
+// attributed visits a command with its principal.
 func (f *codec) attributed(c *Command) {
 	by, at, inner := string(c.By), c.At, *c
 	inner.By = ""
@@ -362,7 +363,7 @@ func (*Record) traits() traits {
 	return traits{kind: kindRecord, version: accessVersion, level: Level1}
 }
 
-// apply is not reached, because the machine's step adds the command to the audit log.
+// apply is not reached, because Machine.step applies the command to the audit log.
 func (*Record) apply(*State) *Result { return rejectEmpty() }
 
 func (c *SetAccess) describe(s *State) (action, collection, detail string) {
@@ -388,7 +389,7 @@ func (c *SetAccess) describe(s *State) (action, collection, detail string) {
 	return action, collection, detail
 }
 
-// describeMore adds what records have from Level3 on.
+// describeMore adds the details that audit records have from Level3 on.
 func (c *SetAccess) describeMore(s *State, action, detail string) (string, string) {
 	switch c.Change {
 	case api.AccessSetRole, api.AccessGrant, api.AccessRevoke:

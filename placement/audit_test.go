@@ -60,7 +60,7 @@ func (r *auditRig) log() (out []string) {
 	return out
 }
 
-// TestAudit: what somebody asked for is recorded once, with its outcome and without secrets.
+// TestAudit: a command with a principal is recorded once, with its outcome and without secrets.
 func TestAudit(t *testing.T) {
 	r := newAuditRig(t)
 	by := audit.NewBy("ada", "10.0.0.1", "idb")
@@ -73,7 +73,7 @@ func TestAudit(t *testing.T) {
 			RequestID: api.RequestID{Time: 4}, Change: api.AccessCreateUser, User: api.User{Name: "eve", Roles: []string{"admin"}},
 			Credentials: api.Credentials{Salt: []byte("SECRET"), Iterations: 5000, StoredKey: key, ServerKey: key},
 		}, Nodes: NodeLogin{Password: "SECRET"}}, By: by},
-		{FinishDrop: &FinishDrop{Collection: 1, Group: 1}}, // nobody asked
+		{FinishDrop: &FinishDrop{Collection: 1, Group: 1}}, // no principal
 		{Record: &Record{Node: "n2", Batch: 7, Records: []audit.Record{{Kind: audit.Login, Action: "login", By: by}}}},
 		{Record: &Record{Node: "n2", Batch: 7, Records: []audit.Record{{Kind: audit.Login, Action: "login", By: by}}}},
 		{Record: &Record{Node: "n1", Batch: 1, Records: []audit.Record{{Kind: audit.Refusal, Action: "get", Collection: "users", By: by, Code: api.CodeNotAllowed}}}},
@@ -134,7 +134,7 @@ func TestAuditRetention(t *testing.T) {
 	}
 }
 
-// TestOpenPorts: nobody locks everybody out.
+// TestOpenPorts: a setting that would lock out every client is rejected.
 func TestOpenPorts(t *testing.T) {
 	r := newAuditRig(t)
 	set := Command{SetSettings: &SetSettings{Request: api.RequestID{Time: 2}, Settings: api.Settings{OpenPorts: api.OpenPortsRefused}}}
@@ -152,7 +152,7 @@ func TestOpenPorts(t *testing.T) {
 	}
 }
 
-// TestAuditOfCollections: groups hear what they have to record, and of a newer map.
+// TestAuditOfCollections: groups receive what they must audit, with a new epoch.
 func TestAuditOfCollections(t *testing.T) {
 	r := newAuditRig(t)
 	before := r.m.View().Epoch
@@ -187,7 +187,7 @@ func TestAuditOfCollections(t *testing.T) {
 	}
 }
 
-// The record of a change says what it was. Whoever may choose a provider of logins can let everybody in.
+// The audit record of a change has its details. A user who may choose an identity provider can admit any user.
 func TestAuditSaysWhat(t *testing.T) {
 	r := newAuditRig(t)
 	r.do(Command{UpsertNode: &UpsertNode{Node: Node{ID: "n1", Level: Level3}}})

@@ -20,7 +20,7 @@ type AuditOf struct {
 	Unconfirmed bool
 }
 
-// Own is what SetAudit has set.
+// Own returns the part that SetAudit has set.
 func (a AuditOf) Own() api.Audited { return a.Audited &^ a.Added }
 
 // auditOf returns the auditing of a collection under the current settings, given its own.

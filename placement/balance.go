@@ -6,31 +6,31 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// Balance is what the placement group remembers of the balancer (package balance): what it may
-// do, and what it did. So another node can go on with it, and repeats no mistake.
+// Balance is the replicated state of the balancer (package balance): its mode and its recent proposals. With it,
+// another node can take over without repeating a move that did not help.
 type Balance struct {
 	Mode      api.Balance
 	Last      uint64     // number of the last proposal
 	Proposals []Proposal // in the order of their numbers, at most MaxProposals
 }
 
-// MaxProposals is how many proposals are remembered.
+// MaxProposals bounds the proposals that the state retains.
 const MaxProposals = 32
 
-// Proposal is a change that the balancer had carried out.
+// Proposal is a change that the balancer has made.
 type Proposal struct {
 	Number uint64
 	At     uint64 // Unix time in milliseconds, by the proposer's clock
 	What   ProposalKind
 	Reason string
-	// Moves are kept until the verdict, and of what was undone.
+	// Moves are retained until the verdict, and afterwards only if it is Undone.
 	Moves []ProposedMove
 	Count uint64 // of partitions that move
-	// How uneven the groups were, and were to be afterwards, in thousandths.
+	// Before is the imbalance before the proposal, and Predicted that expected after it, in thousandths.
 	Before, Predicted uint64
-	Requests          uint64 // of all groups together, a minute
+	Requests          uint64 // per minute, of all groups together
 	Verdict           Verdict
-	Gained            int64 // in thousandths
+	Gained            int64 // the measured reduction of the imbalance, in thousandths
 }
 
 // ProposedMove is a partition that changes its group.
@@ -51,37 +51,37 @@ const (
 
 func (k ProposalKind) String() string { return [...]string{"", "partitions", "leaders", "replicas"}[k] }
 
-// Verdict is what became of a proposal.
+// Verdict is the outcome of a proposal.
 type Verdict uint8
 
 // The numbers are on disk.
 const (
 	Measuring Verdict = 1 // its gain is not known yet
 	Helped    Verdict = 2
-	Undone    Verdict = 3 // it did not help: its partitions went back
-	Idle      Verdict = 4 // most of the load has gone that it was made for
-	Done      Verdict = 5 // nothing is measured
+	Undone    Verdict = 3 // it did not help, and its partitions were moved back
+	Idle      Verdict = 4 // most of the load for which it was made has ended
+	Done      Verdict = 5 // its gain is not measured
 )
 
 func (v Verdict) String() string {
 	return [...]string{"", "measuring", "helped", "undone", "idle", "done"}[v]
 }
 
-// SetBalance says what the balancer may do. Under one Request it is done once.
+// SetBalance sets the balancer's mode. It is applied at most once per Request.
 type SetBalance struct {
 	Request api.RequestID
 	Mode    api.Balance
 }
 
-// Rebalance carries out a proposal: Do is done if the proposal is the next one, and was made for
-// the present map.
+// Rebalance executes a proposal. Do is applied only if the proposal has the next number and was planned at the
+// current epoch.
 type Rebalance struct {
 	Epoch    Epoch
 	Proposal Proposal
 	Do       Command // StartMoves, SetLeaders or Arrange
 }
 
-// Judge notes what a proposal has brought. With Undone its partitions go back.
+// Judge records the verdict and the measured gain of a proposal. Undone also moves its partitions back.
 type Judge struct {
 	Number  uint64
 	Verdict Verdict
@@ -99,7 +99,7 @@ func (c *SetBalance) apply(s *State) *Result {
 	return &Result{}
 }
 
-// apply may get a proposal twice, if the answer to the first was lost: the number tells.
+// apply recognizes a retried proposal by its number.
 func (c *Rebalance) apply(s *State) *Result {
 	p := c.Proposal
 	switch {
@@ -110,7 +110,7 @@ func (c *Rebalance) apply(s *State) *Result {
 	case s.Balance.Mode != api.BalanceOn && (c.Do.SetLeaders == nil || s.Leaders != api.LeadersAuto):
 		return refuse(api.CodeUnavailable, "the balancer is %s", s.Balance.Mode)
 	case c.Do.SetLeaders != nil && (c.Do.SetLeaders.Leaders != s.Leaders || c.Do.SetLeaders.Region != s.LeaderRegion):
-		return errPlanAgain() // an operator wants them elsewhere now
+		return errPlanAgain() // an operator has changed the leader policy since
 	}
 	next := *s
 	if r := next.step(c.Do); r.Code != api.CodeOK {
@@ -124,8 +124,8 @@ func (c *Rebalance) apply(s *State) *Result {
 	return &Result{}
 }
 
-// remembered are the proposals that are kept when one more comes. What was undone stays longer than what was
-// not, for the balancer does not try it again as long as it knows of it.
+// retainedProposals returns the proposals that remain when another is added. Undone ones are evicted last, because
+// the balancer avoids their moves only while it has them.
 func (s *State) remembered() []Proposal {
 	list := slices.Clone(s.Balance.Proposals)
 	for len(list) >= MaxProposals {
@@ -166,7 +166,7 @@ func (c *Judge) apply(s *State) *Result {
 	return &Result{}
 }
 
-// Info is what clients see of it.
+// Info returns the balancer's state in the form of the client protocol.
 func (b *Balance) Info() api.BalanceInfo {
 	info := api.BalanceInfo{Balance: b.Mode}
 	for i := range b.Proposals {
@@ -175,7 +175,7 @@ func (b *Balance) Info() api.BalanceInfo {
 	return info
 }
 
-// Info is the proposal as clients see it.
+// Info returns the proposal in the form of the client protocol.
 func (p *Proposal) Info() api.ProposalInfo {
 	return api.ProposalInfo{
 		Number: p.Number, At: p.At, What: p.What.String(), Reason: p.Reason, Partitions: uint32(p.Count),
@@ -188,7 +188,7 @@ func (p *Proposal) Info() api.ProposalInfo {
 //	| section u8 = 65 | mode, last uvarint | n uvarint | that many proposals |
 const balanceSection = 65
 
-// known says that there is something to write.
+// isSet reports whether there is anything to encode.
 func (b *Balance) known() bool { return b.Mode != api.BalanceOff || b.Last != 0 }
 
 func (f *codec) balance(b *Balance) {

@@ -53,7 +53,7 @@ func TestProposalsAreCarriedOutOnce(t *testing.T) {
 		}
 	}
 	first := propose(1)
-	for range 2 { // the answer to the first attempt was lost
+	for range 2 { // the response to the first attempt was lost
 		if r := do(Command{Rebalance: first}); r.Code != api.CodeOK {
 			t.Fatal(r.Message)
 		}
@@ -84,7 +84,7 @@ func TestProposalsAreCarriedOutOnce(t *testing.T) {
 	}
 	end(m, do)
 
-	// Only as many are remembered.
+	// The number of retained proposals is bounded.
 	for n := uint64(2); n < MaxProposals+5; n++ {
 		r := propose(n)
 		r.Proposal.Moves, r.Do = nil, Command{StartMoves: &StartMoves{}}
@@ -96,7 +96,7 @@ func TestProposalsAreCarriedOutOnce(t *testing.T) {
 		t.Errorf("%d proposals are remembered", n)
 	}
 
-	// What was undone is remembered longer than changes of leaders, which may come every minute.
+	// Undone proposals are retained longer than changes of leaders, which may come every minute.
 	last := m.View().Balance.Last
 	measured := propose(last + 1)
 	measured.Do = Command{StartMoves: &StartMoves{}}

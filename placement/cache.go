@@ -13,25 +13,25 @@ import (
 	"github.com/impossibledb/idb/fsm/vfs"
 )
 
-// The cache file is the last state this node saw, followed by a checksum:
+// The cache file is the last state that this node saw, followed by a checksum:
 //
 //	state record | xxhash64 of it, big endian
 //
-// It lets a node that is no member start its groups before it has reached one.
-// It is never the truth: losing it costs one question to a member.
+// It lets a node that is not a member start its replicas before it has reached a member. It is not authoritative:
+// losing it costs one request to a member.
 
-// maxCacheBytes bounds what is read back: the limits of the state allow less.
+// maxCacheBytes bounds the file that is read. The limits of the state keep it smaller.
 const maxCacheBytes = 256 << 20
 
-// cacheRest is the pause after a write of the file while partitions move. Each move changes the
-// state three times, and the syncs of a new file delay those of the node's log.
+// cachePause is the pause after a write of the file while partitions move. Each move changes the state three times,
+// and the syncs of a new file delay those of the node's log.
 const cacheRest = 200 * time.Millisecond
 
 // cacheRate bounds the bytes written per second, so that a large catalog is not encoded at each change.
 const cacheRate = 256 << 10
 
-// cacheLoop writes the file whenever a state newer than the one written was
-// published. Publications that come during a write are covered by the next one.
+// cacheLoop rewrites the file whenever a newer state is published. The next write covers the states that are
+// published during a write.
 func (s *Service) cacheLoop(written uint64) {
 	defer s.bg.Done()
 	if s.opts.Path == "" {
@@ -86,31 +86,31 @@ func (s *Service) writeView() (size int, err error) {
 	return writeCache(s.opts.FS, s.opts.Path, s.View().State)
 }
 
-// restCache waits until the time has passed, the view ends the pause, or the service closes.
+// pauseCache waits until the time has passed, the view ends the pause, or the service closes.
 func (s *Service) restCache(limit time.Duration, ends func(*View) bool) {
 	ctx, cancel := context.WithTimeout(s.ctx, limit)
 	defer cancel()
 	_, _ = s.WaitFor(ctx, ends)
 }
 
-// Cached is the state that a node has written to Path (Options) last; nil: it has none. The error is
-// ErrNewer if a newer version wrote it.
+// Cached returns the state that a node last wrote to Options.Path, or nil if there is none. It fails with ErrNewer if
+// a newer build wrote the file.
 func Cached(fs vfs.FS, path string) (*State, error) { return readCache(fs, path) }
 
-// ForgetLost is for a node whose cluster goes on from an earlier entry of the placement group's log than the
-// last one (Recovery). If the state in Path is later, it has what is lost, and the new entries get numbers
-// that it seems to have already. From then on any other state is newer; the node still finds the others by it.
+// InvalidateLostState prepares a node's cache file for a Recovery that truncates the placement group's log at index
+// last. A cached state beyond that index has lost changes, and would seem newer than the new entries. So its index is
+// reset to zero, and any other state replaces it. The node still uses it to find the other nodes.
 func ForgetLost(fs vfs.FS, path string, last uint64) error {
 	s, err := readCache(fs, path)
 	if err != nil || s == nil || s.Applied <= last {
-		return nil // nothing that the node would start with
+		return nil // the node would not start with a lost state
 	}
 	s.Applied = 0
 	_, err = writeCache(fs, path, s)
 	return err
 }
 
-// readCache answers nil, nil when there is no file.
+// readCache returns nil, nil if there is no file.
 func readCache(fs vfs.FS, path string) (*State, error) {
 	b, err := vfs.ReadFile(fs, path, maxCacheBytes)
 	if errors.Is(err, os.ErrNotExist) {
@@ -129,7 +129,7 @@ func readCache(fs vfs.FS, path string) (*State, error) {
 	return decodeState(record)
 }
 
-// writeCache replaces the file: all of it or nothing, also at a power loss.
+// writeCache replaces the file atomically, even across a power loss.
 func writeCache(fs vfs.FS, path string, s *State) (size int, err error) {
 	b := encodeState(s)
 	b = binary.BigEndian.AppendUint64(b, xxhash.Sum64(b))

@@ -13,46 +13,45 @@ type Server struct {
 	Voter       bool
 }
 
-// Building is how far a node is with a replica that it is to have.
+// BuildProgress is how far a node has built a joining replica.
 type Building int
 
 const (
-	Absent   Building = iota // it does not run the replica, or an older one, or does not answer
+	Absent   Building = iota // the node runs no replica of this generation, or does not respond
 	Begun                    // it runs the replica, which may lack entries
-	Complete                 // the replica has everything that was committed when it was asked
+	Complete                 // the replica has everything that was committed when it was queried
 )
 
-// Act is what a group's leader does next to its Raft configuration.
+// Action is a leader's next change to its group's Raft configuration.
 type Act int
 
 const (
 	Nothing    Act = iota
-	HandOver       // give the leadership to another voter: this node's replica has to go
-	Remove         // take the server out
-	AddLearner     // add the node's replica without a vote
-	Promote        // give the learner a vote
-	Report         // tell the placement group that it is done (Change.Settle)
+	HandOver       // transfer to another voter, because this node's replica is leaving
+	Remove         // remove the server
+	AddLearner     // add the node's replica as a learner
+	Promote        // make the learner a voter
+	Report         // propose Change.Settle to the placement group
 )
 
-// String is the act in words.
+// String returns the action in words.
 func (a Act) String() string {
 	return [...]string{"nothing", "hand over", "remove", "add learner", "give vote", "report"}[a]
 }
 
-// Change is one step. The leader takes one at a time, and looks again.
+// Change is one step of a membership change. The leader executes it, and then calls NextChange again.
 type Change struct {
 	Act    Act
 	Server Server
-	Settle Settle // Report
+	Settle Settle // for Report
 }
 
-// NextChange compares a group's Raft configuration with the replicas that the
-// state wants. servers is the configuration as the leader, self, has it;
-// building says how far the nodes are that have to build their replica.
+// NextChange returns the next step that brings a group's Raft configuration closer to the state. servers is the
+// configuration of the leader, self. building has the progress of the joining replicas.
 //
-// A replica that is made anew leaves before its successor joins: both have the
-// node's name. The group's only voter waits for another one first. Any other replica
-// stays until all that join vote, so that the group never has fewer voters than before.
+// A rebuilt replica leaves before its successor joins, because both have the node's ID. If it is the group's only
+// voter, it first waits for another one. Any other replica stays until all joining ones are voters, so that the group
+// never has fewer voters than before.
 func (s *State) NextChange(g GroupID, self NodeID, servers []Server, building map[NodeID]Building) Change {
 	var moving []ReplicaState
 	for _, r := range s.Replicas {
@@ -111,8 +110,7 @@ func (s *State) NextChange(g GroupID, self NodeID, servers []Server, building ma
 	return Change{}
 }
 
-// Builds are the nodes that have to build a replica of a group that is led here,
-// with the replica's generation.
+// Builds returns the nodes that must build a replica of a group, each with the replica's generation.
 func (s *State) Builds(g GroupID) map[NodeID]uint64 {
 	var builds map[NodeID]uint64
 	for _, r := range s.Replicas {

@@ -54,7 +54,7 @@ func (c *InitCluster) fields(f *codec) {
 	f.leaders(&c.Leaders)
 }
 
-// FinishInit records that every shard group leads and owns its partitions.
+// FinishInit records that every shard group has a leader and owns its partitions.
 type FinishInit struct{ ClusterID string }
 
 func (c *FinishInit) apply(s *State) *Result {
@@ -72,8 +72,8 @@ func (*FinishInit) traits() traits { return traits{kind: kindFinishInit, level: 
 
 func (c *FinishInit) fields(f *codec) { f.text(&c.ClusterID) }
 
-// UpsertNode registers a node's present addresses and labels. A node that is
-// known under another incarnation is refused.
+// UpsertNode registers a node's current addresses and labels. It is rejected if the node is registered with another
+// incarnation.
 type UpsertNode struct{ Node Node }
 
 func (*UpsertNode) traits() traits { return traits{kind: kindUpsertNode, level: Level1} }

@@ -22,17 +22,16 @@ const (
 	codecVersion = accessVersion // the newest that is read
 	// accessVersion is of records about users and roles.
 	accessVersion = 8
-	// operationsVersion is of records about recoveries and copies.
+	// operationsVersion is of records about recoveries and backups.
 	operationsVersion = 7
 	// indexesVersion is of records about indexes. Only clusters at Level2 have them.
 	indexesVersion = 6
 	// membersVersion is of records about nodes that join and leave. Only clusters
 	// at Level2 have them.
 	membersVersion = 5
-	// levelsVersion is of records whose nodes say which cluster levels they read.
+	// levelsVersion is of records whose nodes have the cluster level that they support.
 	levelsVersion = 4
-	// leadersVersion is of records that say where leaders are, by a field at the
-	// end.
+	// leadersVersion is of records that end with the leader policy.
 	leadersVersion = 3
 	// uniqueVersion is of every other record that is written.
 	uniqueVersion = 2
@@ -44,7 +43,7 @@ var (
 	// ErrNewer: the record was written by a newer version of the software.
 	// Nothing is wrong with it; upgrade this node.
 	ErrNewer = errors.New("placement: record written by a newer version")
-	// ErrDamaged: the record is not one, or was damaged.
+	// ErrDamaged: the record is malformed or corrupt.
 	ErrDamaged = errors.New("placement: damaged record")
 )
 
@@ -155,7 +154,7 @@ func (f *codec) require(ok bool, problem string) {
 	}
 }
 
-// known fails a decoder with ErrNewer unless ok: a replica that took the value for another would diverge.
+// known fails a decoder with ErrNewer unless ok, because a replica that misread the value would diverge.
 func (f *codec) known(ok bool, what string, value uint64) {
 	if f.decoding && !ok {
 		f.in.Stop(fmt.Errorf("%w: %s %d", ErrNewer, what, value))

@@ -33,8 +33,8 @@ type Collections struct {
 type list byte
 
 const (
-	listChanged  list = iota // those that shard groups store something of, by IndexesAt or unsettled
-	listEpochs               // by the last epoch that each began
+	listChanged  list = iota // those that shard groups store state for, by IndexesAt or unsettled
+	listEpochs               // by the last epoch that each started
 	listByValue              // by the ID of each unique or global index
 	listExpiring             // those with a TTL index
 	listAudited
@@ -120,7 +120,7 @@ func (c *Collection) listKeys() (keys []string) {
 	return keys
 }
 
-// lastEpoch is the last epoch that a unique or global index of c, or a fenced change, began.
+// lastEpoch returns the last epoch that a unique or global index of c, or a fenced change of c, started.
 func (c *Collection) lastEpoch() (epoch Epoch) {
 	if c.Version != 0 {
 		epoch = c.Epoch

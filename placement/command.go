@@ -8,9 +8,11 @@ import (
 	"github.com/impossibledb/idb/client/audit"
 )
 
-// Command is one change asked of the placement group. Exactly one of the pointers is set. Each is an operation, and
-// its field is its whole registration. Whatever needs a clock, randomness or a library is computed
-// by the proposer and carried here.
+// Command is one change that is proposed to the placement group. Exactly one of the pointers is set. Each is an
+// operation, and adding its field registers it. The proposer computes whatever needs a clock, randomness or a
+// library, and puts the result into the command.
+//
+// testdata/commands.txt records the released commands under the names of these fields.
 type Command struct {
 	InitCluster      *InitCluster
 	FinishInit       *FinishInit
@@ -48,7 +50,7 @@ type Command struct {
 	EndMove     *EndMove
 	MoveDone    *MoveDone
 	SetGroups   *SetGroups
-	// ReleaseGroup is a group's last word.
+	// ReleaseGroup is the last command that a group proposes before it is removed.
 	ReleaseGroup *ReleaseGroup
 	SetBalance   *SetBalance
 	Rebalance    *Rebalance
@@ -82,7 +84,8 @@ type Command struct {
 	Confirm       *Confirm
 	Spread        *Spread
 
-	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
+	// By is the principal who requested the command, if any, and At is the time. Apply records both in the audit log,
+	// with the outcome.
 	By audit.By
 	At uint64 // hlc timestamp
 	// Payer is the user whose quotas apply; empty: an administrator or the cluster itself. See quotas.go.
@@ -96,8 +99,8 @@ type operation interface {
 	apply(*State) *Result
 }
 
-// describer is an operation that people ask for. It says for the audit log what it does, without passwords. The
-// records are the same on all members, so a change of them needs a cluster level.
+// describer is an operation that users request. describe returns its text for the audit log, without passwords. The
+// records must be identical on all members, so changing a text requires a cluster level.
 type describer interface {
 	describe(*State) (action, collection, detail string)
 }
@@ -106,16 +109,16 @@ type describer interface {
 type traits struct {
 	kind    byte
 	version byte  // of its record, if above uniqueVersion
-	level   Level // from which it may be proposed
+	level   Level // the lowest at which it may be proposed
 
-	request *api.RequestID // under which it is done once; nil: it may be done any number of times
-	name    string         // of what the request changes
-	grows   bool           // a client can add much to the state with it
+	request *api.RequestID // the ID by which retries are deduplicated; nil: it may run repeatedly
+	name    string         // of the object that the request changes
+	grows   bool           // a client can enlarge the state substantially with it
 	// revises returns the parts of a state that it may change, for the catalog's history. Nil: it has none.
 	revises func(s *State, name string) map[string]string
 }
 
-// levelIf returns a level if a command uses what that brings.
+// levelIf returns l if a command uses a feature of that level, and otherwise Level1.
 func levelIf(uses bool, l Level) Level {
 	if uses {
 		return l
@@ -157,12 +160,14 @@ func (c *Command) traits() traits {
 	return traits{level: Level1}
 }
 
-// Requires says from which level on a command may be proposed. What the log has is applied at every level.
+// Requires returns the lowest cluster level at which the command may be proposed. A command that is in the log is
+// applied at any level.
 func (c *Command) Requires() Level { return c.traits().level }
 
 func (c *Command) grows() bool { return c.traits().grows }
 
-// request is the ID, the kind and the name of a command that is done once. ok is false for any other.
+// request returns the request ID, the kind and the name of a command whose retries are deduplicated. ok is false for
+// other commands.
 func (c Command) request() (id api.RequestID, kind byte, name string, ok bool) {
 	t := c.traits()
 	if t.request == nil {
@@ -171,7 +176,7 @@ func (c Command) request() (id api.RequestID, kind byte, name string, ok bool) {
 	return *t.request, t.kind, t.name, true
 }
 
-// Encode is the command's log entry. An empty command has no bytes, which DecodeCommand rejects.
+// Encode returns the command's log entry. An empty command has no bytes, which DecodeCommand rejects.
 func (c Command) Encode() []byte {
 	if c.By != "" {
 		return encodeRecord(kindBy, func(f *codec) { f.attributed(&c) })
@@ -190,8 +195,8 @@ func (c Command) Encode() []byte {
 	})
 }
 
-// DecodeCommand reads a log entry. The errors are ErrNewer and ErrDamaged; both
-// must stop a replica, for skipping an entry would make it differ.
+// DecodeCommand decodes a log entry. It fails with ErrNewer or ErrDamaged. Both must halt a replica, because skipping
+// the entry would make it diverge.
 func DecodeCommand(b []byte) (c Command, err error) {
 	kind := kindOf(b)
 	err = decodeRecord(b, kind, func(f *codec) {
@@ -214,7 +219,7 @@ func DecodeCommand(b []byte) (c Command, err error) {
 	return c, nil
 }
 
-// nested visits a command that ends another. It must not be of the excluded kinds.
+// nested visits a command that is embedded at the end of another. It must not be of the excluded kinds.
 func (f *codec) nested(c *Command, excluded ...byte) {
 	entry := c.Encode()
 	f.bytes(&entry)
@@ -272,7 +277,7 @@ const (
 	kindRecord       = 42
 	kindAgeAudit     = 44
 	kindEndSession   = 45
-	kindBy           = 43 // another command, and who asked for it
+	kindBy           = 43 // another command, and Command.By
 
 	kindRename = 77
 	kindClone  = 78
@@ -281,24 +286,23 @@ const (
 
 	kindState    = 64 // State, for watchers and the cache
 	kindResult   = 65
-	kindWait     = 66 // question of a watcher
-	kindSnapshot = 67 // State and what was answered to requests
+	kindWait     = 66 // watchRequest
+	kindSnapshot = 67 // State, stored results and audit log
 	kindEntries  = 68 // log entries, for watchers
 	kindPart     = 69 // of a large state, for watchers
 )
 
-// Result is the answer to a command: what became of it, and the versions at
-// which that can be seen.
+// Result is the outcome of a command, with the epoch and the catalog version at which its effect is visible.
 type Result struct {
-	Code       api.Code // CodeOK: done
-	Message    string   // why not, for people
+	Code       api.Code // CodeOK: applied
+	Message    string   // the reason for a rejection, for users
 	ClusterID  string   // InitCluster, and CodeClusterExists
 	Collection api.CollectionInfo
 	Epoch      Epoch
 	Catalog    uint64
 }
 
-// Err is the refusal as an error, nil when the command was done.
+// Err returns the rejection as an error, or nil if the command was applied.
 func (r *Result) Err() error {
 	if r.Code == api.CodeOK {
 		return nil
@@ -314,10 +318,10 @@ func (r *Result) fields(f *codec) {
 	number(f, &r.Catalog)
 }
 
-// Encode is the result's bytes, as sent back by the node that proposed.
+// Encode returns the result as the leader sends it to the node that forwarded the command.
 func (r *Result) Encode() []byte { return encodeRecord(kindResult, r.fields) }
 
-// DecodeResult reads them.
+// DecodeResult is the inverse of Result.Encode.
 func DecodeResult(b []byte) (*Result, error) {
 	r := new(Result)
 	return r, decodeRecord(b, kindResult, r.fields)

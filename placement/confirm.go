@@ -12,8 +12,19 @@ const kindConfirm = 148
 // maxConfirmations keeps a Confirm below maxRecentBytes.
 const maxConfirmations = 512
 
-// Confirm is the confirmations of several shard groups in one log entry. Every entry wakes all nodes, so with one
-// for each group the cost of a change would grow with groups times nodes.
+// Confirm carries the confirmations of several shard groups in one log entry.
+//
+// Every shard group confirms each fenced change of the catalog and each index build (descriptor.go). Every entry
+// wakes all nodes, so with one entry for each confirmation the cost of a change would grow with groups times nodes.
+// From Level5 on, the leader therefore batches them:
+//  1. A confirmation joins the open batch, or opens one if there is none or it is full.
+//  2. The caller that opened the batch waits for the previous batch, then seals its own and proposes it.
+//  3. Apply runs the confirmations one by one, and all callers get the entry's result.
+//
+// Invariants:
+//   - No caller gets a successful response before its confirmation is committed.
+//   - The confirmations of a batch were concurrent, so separate entries could have had the same order.
+//   - A confirmation that may finish a rename is never batched, because it writes to the journal.
 type Confirm struct {
 	Heard []IndexHeard // without a Time
 	Built []IndexBuilt
@@ -43,7 +54,8 @@ func (c *Confirm) apply(s *State) *Result {
 	return &Result{}
 }
 
-// fitsConfirm reports whether a command can be a part of a Confirm. That of a rename takes its turn at the journal.
+// fitsConfirm reports whether a command can be part of a Confirm. The confirmation of a rename cannot, because it
+// must wait for its turn at the journal.
 func (c *Command) fitsConfirm(v *View) bool {
 	isPlainHeard := c.IndexHeard != nil && c.IndexHeard.Time == 0 && !c.changesJournal(v)
 	return v.Level >= Level5 && (c.IndexBuilt != nil || isPlainHeard)

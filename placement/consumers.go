@@ -34,7 +34,7 @@ type Consumer struct {
 	Paused bool
 }
 
-// SetConsumer creates, replaces, pauses, resumes or drops a consumer. Under one Request it is done once.
+// SetConsumer creates, replaces, pauses, resumes or drops a consumer. It is applied at most once per Request.
 type SetConsumer struct {
 	Request api.RequestID
 	Action  api.ConsumersAction

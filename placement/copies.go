@@ -7,18 +7,18 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// SetCopies changes the schedule of copies. Under one Request it is done once.
+// SetCopies changes the backup schedule. It is applied at most once per Request.
 type SetCopies struct {
 	Request  api.RequestID
 	Schedule api.CopySchedule
 }
 
-// Copied reports a copy that the schedule had made, or that has failed.
+// Copied reports that a scheduled backup has finished or failed.
 type Copied struct {
-	Destination string // as the schedule had it
+	Destination string // that of the schedule when the backup began
 	Node        NodeID
 	Time        uint64 // Unix milliseconds: when it began
-	At          uint64 // Unix milliseconds: the moment that the copy has; 0: it failed
+	At          uint64 // Unix milliseconds: the time of the backup's snapshot; 0: it failed
 	Failure     string
 }
 
@@ -51,7 +51,7 @@ func (c *SetCopies) apply(s *State) *Result {
 		return &Result{}
 	}
 	was := s.Copies
-	s.Copies = api.CopiesInfo{Schedule: w, SetAt: c.Request.Time >> 16} // of an hlc.Timestamp, the milliseconds
+	s.Copies = api.CopiesInfo{Schedule: w, SetAt: c.Request.Time >> 16} // the milliseconds of an hlc.Timestamp
 	if w.Destination == was.Schedule.Destination {
 		s.Copies.LastAt = was.LastAt
 	}

@@ -9,10 +9,9 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// CreateCollection creates a collection, or does nothing if one with the same
-// options exists. With Implicit it stands for a first write: any existing
-// collection will do, and the setting ExplicitCollections refuses it. Under one
-// Request it is done once.
+// CreateCollection creates a collection, or does nothing if one with the same options exists. Implicit marks a
+// creation by a first write: it accepts an existing collection with any options, and the setting ExplicitCollections
+// rejects it. It is applied at most once per Request.
 type CreateCollection struct {
 	Request  api.RequestID
 	Name     string
@@ -97,8 +96,8 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 	return s.put(created)
 }
 
-// DropCollection removes a collection's name; its documents go as groups
-// confirm. Under one Request it is done once.
+// DropCollection removes a collection's name. Each shard group then removes its documents and confirms that. It is
+// applied at most once per Request.
 type DropCollection struct {
 	Request api.RequestID
 	Name    string
@@ -133,7 +132,7 @@ func (s *State) dropCollection(c *DropCollection, together map[string]bool) *Res
 	if have == nil {
 		return refuse(api.CodeCollectionNotFound, "collection %s does not exist", c.Name)
 	}
-	if have.Dropping() { // another request's drop: both wait for its end
+	if have.Dropping() { // another request is dropping it; both wait for that
 		return &Result{Collection: have.Info()}
 	}
 	if no := s.rejectIfReferenced(have, together); no != nil {
@@ -155,9 +154,8 @@ func (s *State) dropCollection(c *DropCollection, together map[string]bool) *Res
 	return s.put(&dropped)
 }
 
-// FinishDrop confirms that one group has applied the drop of a collection. All changes
-// of the collection's documents there are at or below Time; zero, from cluster level 1,
-// says nothing.
+// FinishDrop confirms that one group has applied the drop of a collection. All changes of the collection's documents
+// in that group are at or below Time. At cluster level 1, Time is zero, which means unknown.
 type FinishDrop struct {
 	Collection CollectionID
 	Group      GroupID
@@ -181,7 +179,7 @@ func (s *State) finishDrop(c *FinishDrop) *Result {
 	have, _ := s.CollectionByID(c.Collection)
 	at := slices.Index(have.Pending, c.Group)
 	if at < 0 {
-		return &Result{} // confirmed before
+		return &Result{} // already confirmed
 	}
 	have.Pending = slices.Delete(slices.Clone(have.Pending), at, at+1)
 	s.Catalog++
@@ -193,13 +191,13 @@ func (s *State) finishDrop(c *FinishDrop) *Result {
 		return &Result{}
 	}
 	s.Collections = s.Collections.with(have.ID, nil)
-	if have.DroppedAt == 0 { // the end of a retained one was noted before
+	if have.DroppedAt == 0 { // the journal already has the end of a retained one
 		s.noteCollection(c.Time, api.CatalogGone, &have)
 	}
 	return &Result{}
 }
 
-// describeOptions names what a creation with the same options would have to say.
+// describeOptions describes the options that a matching creation would have to specify.
 func describeOptions(o api.CollectionOptions) string {
 	retention := "the cluster's retention"
 	switch o.RetentionSeconds {

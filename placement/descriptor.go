@@ -10,16 +10,22 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// A Collection is the descriptor of a collection. From Level4 on, every change counts in its Version.
-// A change that writes must observe is also fenced:
+// This file has the changes of a collection's descriptor. From Level4 on, each increments Collection.Version.
 //
-//	the change begins an Epoch, and every group is Unheard
-//	→ a group applies fsm.SetIndexes, and rejects writes that were routed by an older Epoch
-//	→ IndexHeard → no group is Unheard: the change is acknowledged
+// Gateways write by their own copy of the descriptor, which may be stale. A change that writes must observe, such as
+// a new schema, is therefore fenced and confirmed:
+//  1. The change starts a new epoch, and lists every shard group in Collection.Unheard (State.fence).
+//  2. Each group applies fsm.SetIndexes. From then on it rejects writes to the collection that were routed at an
+//     older epoch, and their gateways refresh.
+//  3. The group's leader confirms the change with IndexHeard, which removes the group from Unheard.
+//  4. The change is acknowledged to the client when Unheard is empty.
 //
-// Only shard groups confirm a change, so a node that is down delays nothing.
+// Invariants:
+//   - After the acknowledgment, no group accepts a write that was routed by the old descriptor.
+//   - A confirmation counts only if the group has the latest change (IndexHeard.At).
+//   - Only shard groups confirm a change, so a node that is down delays nothing.
 
-// SetOptions changes the retention, the order or the cap of a collection. Under one Request it is done once.
+// SetOptions changes the retention, the order or the cap of a collection. It is applied at most once per Request.
 type SetOptions struct {
 	Request             api.RequestID
 	Collection          string
@@ -28,11 +34,11 @@ type SetOptions struct {
 	CappedDocuments     bool // the same; it sets Order and CappedBytes unless they are 0
 }
 
-// SetView creates a view, or drops it if View.On is empty. Under one Request it is done once.
+// SetView creates a view, or drops it if View.On is empty. It is applied at most once per Request.
 type SetView struct {
 	Request api.RequestID
 	View    api.View
-	Replace bool // another definition of that name is no conflict
+	Replace bool // overwrite a view of that name with another definition
 }
 
 // Fold adds the definitions that a system collection stored before Level4, and drops that collection
@@ -85,8 +91,8 @@ func (v *View) Preview(c Command) (*View, *Result) {
 	return NewView(s), r
 }
 
-// alter counts a change of a collection, and returns the copy to make it in. The caller then stores
-// the copy by put or fence.
+// alter increments the versions for a change of a collection, and returns a copy to modify. The caller then stores
+// the copy with put or fence.
 func (s *State) alter(have *Collection) *Collection {
 	c := *have
 	s.Catalog++
@@ -114,11 +120,11 @@ func (s *State) groupIDs() []GroupID {
 	return ids
 }
 
-// descriptorHeard notes that a group has the last change of a collection.
+// confirmDescriptor records that a group has applied the last change of a collection.
 func (s *State) descriptorHeard(c *IndexHeard) *Result {
 	have, _ := s.CollectionByID(c.Collection)
 	if !slices.Contains(have.Unheard, c.Group) || s.Level >= Level4 && c.At < have.IndexesAt {
-		return &Result{} // confirmed before, changed again, or dropped
+		return &Result{} // already confirmed, changed again, or dropped
 	}
 	have.Unheard = slices.DeleteFunc(slices.Clone(have.Unheard), func(g GroupID) bool { return g == c.Group })
 	have.Audit.Unconfirmed = have.Audit.Unconfirmed && len(have.Unheard) > 0

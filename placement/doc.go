@@ -1,14 +1,11 @@
-// Package placement decides where things are: which nodes there are, which
-// shard group owns a partition, which nodes hold a replica of a shard group,
-// and which collections exist.
+// Package placement stores the cluster's metadata: the nodes, the shard group that owns each partition, the nodes
+// that hold each group's replicas, and the catalog.
 //
-// It owns the state machine of the placement group, the computation of maps,
-// and the service by which every node of the cluster, member of the group or
-// not, sees the same state and can change it. It knows nothing of documents,
-// and it starts nothing: what a node must do to follow the state is computed
-// by Reconcile and done by the node.
+// It owns the placement group's state machine (Machine), the planning of placement maps, and the Service through
+// which every node reads and changes that state, whether or not it is a member of the group. It does not know about
+// documents, and it starts no replicas: Reconcile computes what a node must do to follow the state, and the node does
+// it.
 //
-// Life of a change: a node encodes a Command, Service.Propose takes it to the
-// leader's Log, Machine.Apply builds the next State on every member, watchers
-// on all nodes receive it, and each node reconciles.
+// Life of a change: a node encodes a Command, Service.Propose forwards it to the leader's Log, Machine.Apply builds
+// the next State on every member, watchers on all nodes receive it, and each node reconciles.
 package placement

@@ -39,7 +39,7 @@ func decodePart(b []byte) (p statePart, err error) {
 	return p, err
 }
 
-// encodedState keeps the bytes of the last state sent: watchers on many nodes ask for the same one.
+// encodedState caches the encoding of the last state sent, because watchers on many nodes request the same one.
 type encodedState struct {
 	mu    sync.Mutex
 	view  *View     // guarded by mu
@@ -47,8 +47,9 @@ type encodedState struct {
 	offer statePart // guarded by mu; zero: the state is sent at once
 }
 
-// response returns the state v, or an offer, for a node whose state is of the log index have. An offer stands while
-// m has the entries that follow it, so that changes do not restart downloads. m is nil on a node that is no member.
+// response returns the state v, or an offer, for a node whose state is at the log index have. An offer stays valid
+// while m has the entries that follow it, so that changes do not restart downloads. m is nil on a node that is not a
+// member.
 func (c *encodedState) response(v *View, m *Machine, have uint64) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()

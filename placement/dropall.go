@@ -11,8 +11,8 @@ const kindDropAll = 145
 // MaxDrops bounds the drops of one command. Each adds two changes to the journal, whose readers must keep up.
 const MaxDrops = maxJournal / 4
 
-// DropAll drops collections and views, all or none. References among them are no obstacle, and a name that does
-// not exist is skipped. Under one Request it is done once.
+// DropAll drops collections and views atomically. It ignores references among them, and skips a name that does not
+// exist. It is applied at most once per Request.
 type DropAll struct {
 	Request api.RequestID
 	Drops   []Drop

@@ -4,10 +4,10 @@ import (
 	"slices"
 )
 
-// NoteErasure prepares the catalog for an erasure that is about to remove versions. It may be done any number of times.
+// NoteErasure prepares the catalog for an erasure that is about to remove versions. It is idempotent.
 //
-// A commit validates a scan by the versions that were written since, which an erasure removes. So a transaction that has
-// read one of the collections before Time must fail. The change is fenced for reads and writes.
+// A commit validates a scan by the versions that were written since, which an erasure removes. So a transaction that
+// has read one of the collections before Time must fail. The change is fenced for reads and writes.
 type NoteErasure struct {
 	Time        uint64
 	Collections []CollectionID

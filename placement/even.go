@@ -8,8 +8,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// PlanEven moves one replica: to a zone where its group has none, or else from the node with the most
-// replicas to one with at least two fewer. Repeated, it comes to an end. nil: all is well.
+// PlanReplicaMove plans the move of one replica: to a zone where its group has none, or else from the node with the
+// most replicas to one with at least two fewer. Repeated calls converge. It returns nil if no move is needed.
 func (s *State) PlanEven() (plan *Arrange, why string) {
 	nodes := s.Usable()
 	slices.SortFunc(nodes, func(a, b Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
@@ -19,7 +19,7 @@ func (s *State) PlanEven() (plan *Arrange, why string) {
 		for _, n := range s.Groups[g].Replicas {
 			i := slices.IndexFunc(nodes, func(x Node) bool { return x.ID == n })
 			if i < 0 {
-				return nil, "" // one on a lost or drained node: people have to decide first
+				return nil, "" // on a lost or drained node: an operator must act first
 			}
 			picked[g] = append(picked[g], i)
 			held[i]++
@@ -57,8 +57,8 @@ func (s *State) PlanEven() (plan *Arrange, why string) {
 	return plan, why
 }
 
-// moveApart moves one replica of a group to where it has the least crowding, to the node with the fewest
-// replicas. It reports whether that was an improvement.
+// moveApart moves one replica of a group to the node with the lowest colocationCost, and among equals to the one with
+// the fewest replicas. It reports whether it found an improvement.
 func moveApart(nodes []Node, held, replicas []int, leaderRegion string) bool {
 	for i, from := range replicas {
 		rest := slices.Delete(slices.Clone(replicas), i, i+1)

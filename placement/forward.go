@@ -11,12 +11,12 @@ import (
 	"github.com/impossibledb/idb/client/audit"
 )
 
-// Propose carries out a command, wherever the leader is, and returns when this
-// node sees its effect. It tries until the context ends: every command may be
-// applied twice with the effect of once. An error is an *api.Error:
-// CodeUnavailable when nothing was proposed, CodeOutcomeUnknown when something
-// may have been. A refusal by the machine is in the Result, see Result.Err;
-// there, CodeUnavailable is "not yet" and holds for every attempt so far.
+// Propose forwards a command to the leader, and returns when this node's view has its effect. It retries until the
+// context ends, which is safe because every command is idempotent or has a request ID.
+//
+// An error is an *api.Error: CodeUnavailable if nothing was proposed, and CodeOutcomeUnknown if the command may have
+// been. A rejection by the state machine is in the Result; see Result.Err. There, CodeUnavailable means that no
+// attempt has taken effect, and that a retry may succeed.
 func (s *Service) Propose(ctx context.Context, c Command) (*Result, error) {
 	if c.By == "" {
 		c.By, c.At = audit.Of(ctx)
@@ -37,7 +37,7 @@ func (s *Service) Propose(ctx context.Context, c Command) (*Result, error) {
 	data := c.Encode()
 	var (
 		delay retryDelay
-		maybe bool // an earlier attempt may have been, or be yet, applied
+		maybe bool // an earlier attempt may have been applied, or may still be
 		last  error
 	)
 	for turn := 0; ; turn++ {
@@ -46,20 +46,20 @@ func (s *Service) Propose(ctx context.Context, c Command) (*Result, error) {
 			r, sent, err := s.try(ctx, node, local, &c, data)
 			if err == nil {
 				if c.EndMove != nil && c.EndMove.Commit {
-					// Clients of the partition wait. This node's own replica may hear of it late.
+					// Clients of the partition are waiting, and this node's replica may learn of the commit late.
 					_, _ = s.Refresh(ctx)
 				}
 				s.catchUp(ctx, r)
 				if maybe && r.Code == api.CodeUnavailable {
-					// The machine keeps no "not yet": an attempt that was never
-					// answered may come after what this one met.
+					// The state machine does not store this result, so an attempt that got no response may still be
+					// applied after this one.
 					return nil, s.gaveUp(true, r.Err())
 				}
 				return r, nil
 			}
 			var refusal *api.Error
 			if !maybe && errors.As(err, &refusal) && (refusal.Code == api.CodeDiskFull || refusal.Code == api.CodeFrameTooLarge) {
-				return nil, refusal // a disk is full for longer than anybody waits, and a command stays too large
+				return nil, refusal // a retry would not help before the deadline
 			}
 			maybe = maybe || sent
 			last = err
@@ -86,8 +86,8 @@ func (s *Service) gaveUp(maybe bool, last error) error {
 		"the placement group cannot be reached: %s (nothing was done; retry)", reason)}
 }
 
-// target is whom to ask at this turn: the leader if it is known, else each
-// member in turn. local says that it is this node.
+// target returns the node for the given attempt: the leader if it is known, and otherwise each member in turn. local
+// is set if that is this node.
 func (s *Service) target(turn int) (node NodeID, local bool) {
 	log, _ := s.member()
 	if log != nil {
@@ -107,19 +107,18 @@ func (s *Service) target(turn int) (node NodeID, local bool) {
 		return "", false
 	}
 	node = members[turn%len(members)]
-	if node == s.opts.Self { // and it does not know a leader
+	if node == s.opts.Self { // this node knows no leader
 		return "", false
 	}
 	return node, false
 }
 
-// attemptTimeout allows for a connection, the request and a commit behind another one.
+// attemptTimeout allows for a connection, the request, and a commit that waits for an earlier one.
 func (s *Service) attemptTimeout() time.Duration {
 	return s.opts.RoundTrip.Extend(s.opts.AttemptTimeout, 4)
 }
 
-// try makes one attempt. sent says that the command may have been proposed
-// although err is not nil.
+// try makes one attempt. sent reports whether the command may have been proposed although err is not nil.
 func (s *Service) try(
 	ctx context.Context, node NodeID, local bool, c *Command, data []byte,
 ) (r *Result, sent bool, err error) {
@@ -154,8 +153,8 @@ func proposeTo(ctx context.Context, log Log, data []byte) (*Result, error) {
 	return r, nil
 }
 
-// learnLeader takes the hint of a refusal and says whether the refused request
-// may have been proposed nevertheless.
+// learnLeader records the leader hint of a rejection. It reports whether the failed request may have been proposed
+// nevertheless.
 func (s *Service) learnLeader(err error) (sent bool) {
 	var refusal *api.Error
 	var lost *api.ConnError
@@ -177,9 +176,8 @@ func (s *Service) setLeader(n NodeID) {
 	s.leader = n
 }
 
-// catchUp waits, as long as the context lasts, until this node sees the state
-// in which a command was answered. If that does not come soon, this node asks the
-// leader: the member that it follows may be cut off, or have left the group.
+// catchUp waits until this node's view has the state of a result, or the context ends. After a short wait it
+// refreshes from the leader, because the member that it polls may be partitioned away or may have left the group.
 func (s *Service) catchUp(ctx context.Context, r *Result) {
 	if _, m := s.member(); m != nil {
 		s.publish(m.View())
@@ -191,12 +189,12 @@ func (s *Service) catchUp(ctx context.Context, r *Result) {
 		if err == nil {
 			return
 		}
-		_, _ = s.Refresh(ctx) // what fails comes again
+		_, _ = s.Refresh(ctx) // the loop retries after an error
 	}
 }
 
-// Refresh returns a view that holds everything the placement group had
-// committed before the call. Concurrent callers share the question.
+// Refresh returns a view with everything that the placement group had committed before the call. Concurrent callers
+// share one request.
 func (s *Service) Refresh(ctx context.Context) (*View, error) {
 	if err := s.refresh.do(ctx, s.ctx, &s.bg, s.refreshOnce); err != nil {
 		return s.View(), err
@@ -204,7 +202,7 @@ func (s *Service) Refresh(ctx context.Context) (*View, error) {
 	return s.View(), nil
 }
 
-// refreshOnce asks the leader, trying for a few attempts' time.
+// refreshOnce reads from the leader, and retries for three attempt timeouts.
 func (s *Service) refreshOnce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*s.attemptTimeout())
 	defer cancel()
@@ -248,8 +246,8 @@ func (s *Service) refreshFrom(ctx context.Context, node NodeID, local bool) erro
 	return nil
 }
 
-// refreshGate lets one refresh run at a time. A caller shares only a refresh
-// that begins after its call: one that is under way may have read too early.
+// refreshGate runs one refresh at a time. A caller shares only a refresh that begins after its call, because one that
+// is in flight may have read too early.
 type refreshGate struct {
 	mu      sync.Mutex
 	running *refreshRun
@@ -286,14 +284,14 @@ func (g *refreshGate) do(ctx, life context.Context, bg *sync.WaitGroup, f func(c
 	}
 }
 
-// close refuses new refreshes, so that the service can join the last one.
+// close rejects new refreshes, so that the service can wait for the last one.
 func (g *refreshGate) close() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.closed = true
 }
 
-// loop runs refreshes until nobody waits for one.
+// loop runs refreshes until no caller waits for one.
 func (g *refreshGate) loop(life context.Context, bg *sync.WaitGroup, f func(context.Context) error) {
 	defer bg.Done()
 	for {
@@ -309,17 +307,17 @@ func (g *refreshGate) loop(life context.Context, bg *sync.WaitGroup, f func(cont
 	}
 }
 
-// question is a watcher's: what is newer than have? An answer is held for up
-// to wait; fresh asks the leader, which first makes sure that it still leads.
+// watchRequest requests a state that is newer than the log index have. The member holds the request for up to wait. A
+// linearizable request goes to the leader, which first confirms its leadership.
 type question struct {
 	have  uint64
 	wait  time.Duration
 	fresh bool
-	// catalog is that of the state at have, if the watcher takes log entries (replay.go); else zero.
+	// catalog is the catalog version at have if the watcher accepts log entries (replay.go), and otherwise zero.
 	catalog uint64
 }
 
-// maxWait bounds how long a member holds a question.
+// maxWait bounds how long a member holds a watchRequest.
 const maxWait = time.Minute
 
 func (q *question) fields(f *codec) {
@@ -339,7 +337,7 @@ func decodeQuestion(b []byte) (q question, err error) {
 	return q, err
 }
 
-// ask puts a question to a member; the answer nil is "nothing newer".
+// requestState sends a watchRequest to a member. It returns nil if the member has nothing newer.
 func (s *Service) ask(ctx context.Context, node NodeID, q question) (*View, error) {
 	have := s.View()
 	if q.have = have.Applied; have.Level >= Level4 {
@@ -357,7 +355,7 @@ func (s *Service) ask(ctx context.Context, node NodeID, q question) (*View, erro
 			return nil, err
 		}
 		q.wait = 0
-		return s.ask(ctx, node, q) // the downloaded state may be older than the question
+		return s.ask(ctx, node, q) // the downloaded state may be older than the request
 	}
 	state, err := s.replayer.update(have.State, body)
 	if err != nil {
@@ -386,7 +384,7 @@ func (s *Service) HandlePlacement(ctx context.Context, from NodeID, body []byte)
 	return r.Encode(), nil
 }
 
-// HandleWait serves KindPlacementWait: a question from another node.
+// HandleWait serves KindPlacementWait: a watchRequest from another node, or a request for a part of a download.
 func (s *Service) HandleWait(ctx context.Context, from NodeID, body []byte) ([]byte, error) {
 	if kindOf(body) == kindPart {
 		return s.encoded.part(body)
@@ -406,7 +404,7 @@ func (s *Service) HandleWait(ctx context.Context, from NodeID, body []byte) ([]b
 	}
 	m, ended := s.serving()
 	if m == nil {
-		// This node may know members that the other one does not.
+		// This node is not a member, but its view may name members that the sender does not know.
 		if v := s.View(); !q.fresh && v.Applied > q.have {
 			return s.encoded.response(v, nil, q.have), nil
 		}
@@ -423,7 +421,7 @@ func (s *Service) HandleWait(ctx context.Context, from NodeID, body []byte) ([]b
 			select {
 			case <-changed:
 				continue
-			case <-ended: // others have newer states
+			case <-ended: // this node has left the group
 				return nil, s.notLeader()
 			case <-ctx.Done():
 			case <-s.ctx.Done():
@@ -442,7 +440,7 @@ func (s *Service) HandleWait(ctx context.Context, from NodeID, body []byte) ([]b
 	return s.encoded.response(v, m, q.have), nil
 }
 
-// leading is the log if this node leads it, else the refusal that says who does.
+// leading returns the log if this node is the leader, and otherwise an error with a leader hint.
 func (s *Service) leading() (Log, error) {
 	log, _ := s.member()
 	if log != nil {
@@ -463,7 +461,7 @@ func (s *Service) notLeader() *api.Error {
 	return e
 }
 
-// Audit reads the placement group's audit log, on the node that leads it; others refuse with its name.
+// Audit reads the placement group's audit log on the leader. Other nodes return an error with a leader hint.
 func (s *Service) Audit(ctx context.Context, from uint64, maxBytes int) (*api.AuditPage, error) {
 	log, err := s.leading()
 	if err == nil {

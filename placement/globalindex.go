@@ -20,7 +20,7 @@ const (
 	kindConverted = 147
 )
 
-// SetGlobal makes an index global or local. Under one Request it is done once.
+// SetGlobal makes an index global or local. It is applied at most once per Request.
 type SetGlobal struct {
 	Request    api.RequestID
 	Collection string

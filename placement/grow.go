@@ -24,7 +24,7 @@ func GroupsForNodes(nodes, replicas int) int {
 	return nodes
 }
 
-// fewPartitions is below how many partitions in a group one more makes it notably larger than others.
+// fewPartitions is the number of partitions per group below which one more causes a notable imbalance.
 const fewPartitions = 4
 
 // EvenGroups returns how many shard groups to use if so many are wanted. With few partitions for each, it rounds up
@@ -36,7 +36,7 @@ func EvenGroups(wanted, partitions int) int {
 	return min(wanted, MaxShards)
 }
 
-// SetAutoGroups sets State.AutoGroups. Under one Request it is done once.
+// SetAutoGroups sets State.AutoGroups. It is applied at most once per Request.
 type SetAutoGroups struct {
 	Request api.RequestID
 	On      bool
@@ -67,8 +67,8 @@ func (c *SetAutoGroups) describe(*State) (action, collection, detail string) {
 	return "change the number of shard groups", "", detail
 }
 
-// Grow adds shard groups, unless an operator has fixed their number since it was planned. A second attempt
-// is refused, because the first one has changed the epoch.
+// Grow adds shard groups, unless an operator has fixed their number since it was planned. A second attempt is
+// rejected, because the first one has changed the epoch.
 type Grow struct{ Plan SetGroups }
 
 func (c *Grow) apply(s *State) *Result {

@@ -13,37 +13,36 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// Index is an index of a collection.
+// Index is an index of a collection. A unique or global index has entries by value, which are placed by the indexed
+// value and not with their document. Gateways write those in the document's transaction.
 //
-//	CreateIndex: every group is in Building → IndexBuilt, IndexBuilt … → none is: queries use it
-//	IndexHeard, of a unique one: the group knows it. When all do, writes begin to take values
-//	IndexFailed, of a unique one: two documents have the same value. Groups remove it, and it
-//	stays in the catalog with the reason until it is dropped or created again
-//	DropIndex: it is gone from the catalog, and then from the groups
-//	DropIndex, of one whose entries by value queries use: it is Dropped → IndexHeard: the group has removed it →
-//	all have: it is gone from the catalog, and writes do not keep it any more
+// The life of an index:
+//  1. CreateIndex lists every group in Building. For an index with entries by value, it also lists them in Unheard.
+//  2. IndexHeard removes a group from Unheard. When that is empty, writes begin to add entries by value.
+//  3. IndexBuilt removes a group from Building. When that is empty, queries use the index.
+//  4. IndexFailed ends the build instead, as when two documents have the same unique value. The groups remove the
+//     index. It stays in the catalog with the reason, until it is dropped or created again.
+//  5. DropIndex removes it from the catalog, and then from the groups. If queries use its entries by value, it is
+//     only marked as Dropped, and writes maintain it until every group has confirmed its removal with IndexHeard.
 //
-// A group gets the whole list of a collection's indexes whenever it changes (SetIndexes in
-// package fsm), and with it the number of the change. So one that missed some learns them
-// all, and an old list never comes back.
+// At each change, a group receives the collection's whole list of indexes with its version (fsm.SetIndexes). So a
+// group that has missed changes catches up, and an old list never replaces a newer one.
 type Index struct {
 	ID        IndexID
 	Spec      api.IndexSpec
 	CreatedAt uint64    // hlc timestamp, assigned by the proposer
-	Building  []GroupID // that have not built it, ascending
-	// Unheard, of an index with entries by value, are the groups that do not know it yet,
-	// ascending. Until all do, writes give up the values that documents had, and take none: a
-	// write that does not know the index may follow, and would leave them behind. Of a Dropped
-	// or Releasing one they are the groups that have not removed the entries yet.
+	Building  []GroupID // the groups that have not built it, ascending
+	// Unheard lists the groups that have not confirmed an index with entries by value, ascending. Until it is empty,
+	// writes delete the entries of old values and add none, because a later write that does not know the index would
+	// leave them behind. For a Dropped or Releasing index, it lists the groups that have not removed the entries yet.
 	Unheard []GroupID
-	// Epoch, of an index with entries by value, is the one that it began, or that began when all
-	// groups knew it: a group refuses writes that were routed by an older map, for they keep the
-	// index less.
+	// Epoch, for an index with entries by value, is the epoch that its creation or its last confirmation started. A
+	// group rejects writes that were routed at an older epoch, because they do not maintain the index fully.
 	Epoch Epoch
-	// Dropped: the index is gone for clients, and writes go on to keep it. Until all groups
-	// have removed it, a node that has not heard of its end finds documents by its entries.
+	// Dropped hides the index from clients, but writes still maintain it. Until all groups have removed it, a node
+	// with a stale view finds documents by its entries.
 	Dropped bool
-	Failed  string // why there can be no such unique index, for people; empty: it has not failed
+	Failed  string // why the build has failed, for users; empty: it has not
 	// Definition is MongoDB's definition as the index was created; nil: it has none.
 	Definition []byte
 	Own        bool // it was created at an exact standby; see ownindexes.go
@@ -54,22 +53,22 @@ type Index struct {
 	Spread  []SpreadValue // the values with several buckets; see buckets.go
 	Spreads uint8         // how many spreads have begun
 
-	keys *index.Index // of one with entries by value
+	keys *index.Index // set if it has entries by value
 }
 
-// Keys is an index with entries by value, as writers use it.
+// Keys returns the parsed form of an index with entries by value, with which writers compute the entries.
 func (x *Index) Keys() *index.Index { return x.keys }
 
-// Holds says whether writes keep entries by value for the index: it is unique or global, and has not
-// failed.
+// HasValueEntries reports whether writes maintain entries by value for the index: it is unique, global or Releasing,
+// and has not failed.
 func (x *Index) Holds() bool { return (x.Spec.ByValue() || x.Releasing) && x.Failed == "" }
 
-// Usable says that every group has built the index, and that queries may use it.
+// Usable reports whether every group has built the index, and queries may use it.
 func (x *Index) Usable() bool {
 	return !x.Spec.Hidden && !x.Dropped && x.Failed == "" && (len(x.Building) == 0 || x.Converting || mutant.On(mutant.IndexUsedEarly))
 }
 
-// Info is the index as clients see it.
+// Info returns the index in the form of the client protocol.
 func (x *Index) Info() api.IndexInfo {
 	info := api.IndexInfo{ID: uint32(x.ID), Spec: x.Spec, CreatedAt: x.CreatedAt, Failed: x.Failed, Definition: x.Definition, GlobalAt: x.GlobalAt}
 	for _, g := range x.Building {
@@ -78,7 +77,7 @@ func (x *Index) Info() api.IndexInfo {
 	return info
 }
 
-// Index is the collection's index of that name.
+// Index returns the collection's index with that name.
 func (c *Collection) Index(name string) (*Index, bool) {
 	i := slices.IndexFunc(c.Indexes, func(x Index) bool { return x.Spec.Name == name && !x.Dropped && !x.IsOrder() })
 	if i < 0 {
@@ -87,8 +86,8 @@ func (c *Collection) Index(name string) (*Index, bool) {
 	return &c.Indexes[i], true
 }
 
-// CreateIndex gives a collection an index, or does nothing if it has the same one. Under
-// one Request it is done once.
+// CreateIndex adds an index to a collection, or does nothing if it has the same one. It is applied at most once per
+// Request.
 type CreateIndex struct {
 	Request    api.RequestID
 	Collection string
@@ -96,18 +95,17 @@ type CreateIndex struct {
 	Time       uint64
 	Definition []byte
 	Unbuilt    bool // only the Definition is kept, with the Name and Hidden of Spec
-	Replace    bool // it takes the place of the search index of its name and kind; see also successor.go
+	Replace    bool // it replaces the search index of its name and kind; see also successor.go
 }
 
-// DropIndex takes an index away. Under one Request it is done once.
+// DropIndex drops an index. It is applied at most once per Request.
 type DropIndex struct {
 	Request    api.RequestID
 	Collection string
 	Name       string
 }
 
-// HideIndex hides an index from queries, or shows it again. Under one Request it is done
-// once.
+// HideIndex hides an index from queries, or unhides it. It is applied at most once per Request.
 type HideIndex struct {
 	Request    api.RequestID
 	Collection string
@@ -115,8 +113,8 @@ type HideIndex struct {
 	Hidden     bool
 }
 
-// ExpireIndex changes after how many seconds documents expire by an index; one by which none
-// did becomes one by which they do. Under one Request it is done once.
+// ExpireIndex sets the TTL of an index, in seconds. It also turns an ordinary index into a TTL index. It is applied
+// at most once per Request.
 type ExpireIndex struct {
 	Request    api.RequestID
 	Collection string
@@ -124,32 +122,33 @@ type ExpireIndex struct {
 	After      uint64
 }
 
-// IndexFailed says that an index cannot be built, and why: a duplicate value, or a document that does not fit.
+// IndexFailed reports that an index cannot be built, and why: a duplicate value, or a document that cannot be
+// indexed.
 type IndexFailed struct {
 	Collection CollectionID
 	Index      IndexID
 	Reason     string
 }
 
-// IndexHeard says that a group knows an index with entries by value, or has removed a Dropped one. With
-// Index 0 it confirms the collection's descriptor.
+// IndexHeard confirms that a group has applied the definition of an index with entries by value, or has removed a
+// Dropped one. With Index 0 it confirms the collection's descriptor.
 type IndexHeard struct {
 	Collection CollectionID
 	Index      IndexID
 	Group      GroupID
 	At         uint64 // with Index 0, from Level4 on: the IndexesAt that the group has
-	Time       uint64 // with At, of a collection that is Renaming: a timestamp after its reads and writes in the group
+	Time       uint64 // with At, during a rename: a timestamp after the collection's reads and writes in the group
 }
 
-// IndexBuilt says that a group has built an index. Of one with entries by value it also says that
-// each value of the group's documents has its entry.
+// IndexBuilt reports that a group has built an index. For an index with entries by value, it also means that each
+// value of the group's documents has its entry.
 type IndexBuilt struct {
 	Collection CollectionID
 	Index      IndexID
 	Group      GroupID
 }
 
-// CheckIndex refuses an index that cannot be. It gives one without a name its name.
+// CheckIndex rejects an invalid index definition. It gives an unnamed index its default name.
 func CheckIndex(spec *api.IndexSpec) error {
 	if _, err := index.New(spec); err != nil {
 		return err
@@ -168,13 +167,14 @@ func CheckIndexName(spec *api.IndexSpec) error {
 	if len(spec.Name) > api.MaxIndexNameBytes || !utf8.ValidString(spec.Name) || strings.ContainsAny(spec.Name, "\x00\n") {
 		return fmt.Errorf("the index's name %.40q is longer than %d bytes, or no line of UTF-8 (give it a name)", spec.Name, api.MaxIndexNameBytes)
 	}
-	if strings.HasPrefix(spec.Name, "$") && !strings.HasPrefix(spec.Name, "$**") { // as an index by all paths is called
+	// The default name of a wildcard index begins with "$**".
+	if strings.HasPrefix(spec.Name, "$") && !strings.HasPrefix(spec.Name, "$**") {
 		return fmt.Errorf("the index's name %.40q begins with '$' (use another one)", spec.Name)
 	}
 	return nil
 }
 
-// collection returns the live collection of a name, or why there is none.
+// collection returns the live collection with a name, or a rejection.
 func (s *State) collection(name string) (*Collection, *Result) {
 	if c := s.Collections.live.Get(name); c != nil {
 		return c, nil
@@ -185,8 +185,7 @@ func (s *State) collection(name string) (*Collection, *Result) {
 	return nil, refuse(api.CodeCollectionNotFound, "collection %s does not exist", name)
 }
 
-// changeIndexes stores a collection with other indexes. The groups are to learn of it, unless only
-// queries care.
+// changeIndexes stores a collection with other indexes. notifyGroups is false for a change that affects only queries.
 func (s *State) changeIndexes(c Collection, to []Index, tell bool) *Result {
 	c.Indexes = to
 	s.Catalog++
@@ -318,7 +317,7 @@ func replaces(spec, old *api.IndexSpec) bool {
 	return spec.Version >= index.Version2 && index.Outdated(old) != ""
 }
 
-// IndexOf is an index as a client was told of it.
+// IndexOf is the inverse of Index.Info.
 func IndexOf(i *api.IndexInfo) Index {
 	x := Index{ID: IndexID(i.ID), Spec: i.Spec, CreatedAt: i.CreatedAt, Failed: i.Failed, GlobalAt: i.GlobalAt}
 	for _, g := range i.Building {
@@ -328,16 +327,16 @@ func IndexOf(i *api.IndexInfo) Index {
 	return x
 }
 
-// parse makes an index with entries by value what writers use.
+// parse sets keys, if the index has entries by value.
 func (x *Index) parse() {
 	spec := x.Spec
 	spec.Global = spec.Global || x.Releasing
 	if spec.ByValue() {
-		x.keys, _ = index.New(&spec) // it was checked
+		x.keys, _ = index.New(&spec) // validated when it was created
 	}
 }
 
-// indexOf is where a collection has an index.
+// indexOf returns a collection and the position of its index with a name, or a rejection.
 func (s *State) indexOf(collection, name string) (have *Collection, at int, no *Result) {
 	if have, no = s.collection(collection); no != nil {
 		return nil, 0, no
@@ -419,7 +418,7 @@ func (s *State) indexHeard(c *IndexHeard) *Result {
 	}
 	have, all, at := s.numberedIndex(c.Collection, c.Index)
 	if at < 0 || !slices.Contains(all[at].Unheard, c.Group) {
-		return &Result{} // told before, or it was dropped
+		return &Result{} // already confirmed, or dropped
 	}
 	x := &all[at]
 	if s.Level >= Level5 && x.isChanging() && c.At < have.IndexesAt {
@@ -450,7 +449,7 @@ func (s *State) numberedIndex(collection CollectionID, id IndexID) (c Collection
 func (c *IndexFailed) apply(s *State) *Result {
 	have, all, at := s.numberedIndex(c.Collection, c.Index)
 	if at < 0 || len(all[at].Building) == 0 || all[at].Failed != "" || all[at].Converting {
-		return &Result{} // told before, or it was dropped
+		return &Result{} // already reported, or dropped
 	}
 	all[at].Building, all[at].Unheard, all[at].Failed = nil, nil, c.Reason
 	return s.changeIndexes(have, all, true)
@@ -459,34 +458,35 @@ func (c *IndexFailed) apply(s *State) *Result {
 func (s *State) indexBuilt(c *IndexBuilt) *Result {
 	have, all, at := s.numberedIndex(c.Collection, c.Index)
 	if at < 0 || !slices.Contains(all[at].Building, c.Group) || all[at].Converting {
-		return &Result{} // told before, or it was dropped
+		return &Result{} // already reported, or dropped
 	}
 	all[at].Building = slices.DeleteFunc(slices.Clone(all[at].Building), func(g GroupID) bool { return g == c.Group })
 	return s.changeIndexes(have, all, false)
 }
 
-// IndexSet is a collection's indexes as one group has them.
+// IndexSet is the state of a collection's indexes in one group.
 type IndexSet struct {
-	At    uint64    // the change that it has heard of last
+	At    uint64    // the last change that the group has applied
 	Built []IndexID // those that are complete
-	// Failed are those whose build has found documents that do not fit.
+	// Failed lists those whose build has found a document that cannot be indexed.
 	Failed   []IndexFailed
 	Prepared bool // it has a Bound, and a prepared transaction writes to it
 	Locked   bool // a prepared transaction depends on entries by value that the group has removed
 }
 
-// IndexStep is what a group led here, or the catalog, is to learn of indexes.
+// IndexStep is the next step for a collection in a group that this node leads. It either sends the indexes to the
+// group, or reports the group's progress to the placement group.
 type IndexStep struct {
 	Group      GroupID
 	Collection CollectionID
-	Set        bool // tell the group the collection's indexes
+	Set        bool // propose the collection's indexes to the group
 	At         uint64
-	Epoch      Epoch // the last of those that they began
+	Epoch      Epoch // the last epoch that they or the descriptor started
 	Indexes    []Index
 	Audited    string        // fsm.SetIndexes.Audited
-	Heard      []IndexID     // tell the catalog that the group has heard of these; 0: of the descriptor
-	Built      []IndexID     // tell the catalog that the group has built these
-	Failed     []IndexFailed // tell the catalog that these cannot be built
+	Heard      []IndexID     // confirm these with IndexHeard; 0: the descriptor
+	Built      []IndexID     // report these with IndexBuilt
+	Failed     []IndexFailed // report these as failed
 	Bound      Epoch         // fsm.SetIndexes.Bound; without Set: IndexHeard needs a Time
 }
 
@@ -516,7 +516,7 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uin
 				if x.Failed != "" {
 					continue
 				}
-				step.Epoch = max(step.Epoch, x.Epoch) // of a dropped one too: writes still keep it
+				step.Epoch = max(step.Epoch, x.Epoch) // also for a dropped one, which writes still maintain
 				if !x.Dropped {
 					step.Indexes = append(step.Indexes, *x)
 				}
@@ -537,7 +537,7 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uin
 			if x := &c.Indexes[j]; slices.Contains(x.Unheard, g) && !(have.Locked && x.isChanging()) {
 				step.Heard = append(step.Heard, x.ID)
 			}
-			// Whoever gives values their entries tells it (package router).
+			// The job that creates entries by value reports their build itself.
 			if x := &c.Indexes[j]; !x.Spec.ByValue() && slices.Contains(x.Building, g) && slices.Contains(have.Built, x.ID) {
 				step.Built = append(step.Built, x.ID)
 			}

@@ -52,14 +52,14 @@ type Outcome struct {
 	Checkpoint []byte
 }
 
-// SubmitJob adds a running job, unless an equal one exists. With Resume it restarts one that has failed
-// or was canceled. Under one Run it is done once.
+// SubmitJob adds a running job, unless an equal one exists. With Resume it restarts one that has failed or was
+// canceled. It is applied at most once per Run.
 type SubmitJob struct {
 	Job
 	Resume bool
 }
 
-// CancelJob tells the runner of a job to end it.
+// CancelJob requests that the runner of a job end it.
 type CancelJob struct{ Run api.RequestID }
 
 // EndJob records the outcome of a run, unless it has one.

@@ -8,24 +8,21 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// The journal is what happened to the catalog, with the places of these changes among
-// those of documents: their times come from the same clocks. Copies and feeds read it
-// beside the changes of documents. It is noted from cluster level 2 on.
-
-// maxJournal is how many changes are remembered, so that the state stays small. Who
-// comes too late for one is told so by From.
+// maxJournal bounds the changes in the journal, so that the state stays small. Journal.From shows a reader that it
+// has missed some.
 const maxJournal = 1000
 
-// Journal is a part of the State.
+// Journal has the recent changes of the catalog, from Level2 on. Their timestamps come from the same clocks as those
+// of documents, so backups and change streams can merge both in order.
 type Journal struct {
-	From    uint64 // later changes are known; journalUnbegun: none is yet
+	From    uint64 // all later changes are here; journalNotStarted: none is
 	Changes []api.CatalogChange
-	// Closed is a time at or below which no change will be noted any more. Whoever reads the changes
-	// of documents up to a time closes the journal there first: then both are whole up to it.
+	// Closed is the journal's closed timestamp: no change will be added at or below it. A reader of document changes
+	// first closes the journal at its end time, so that both are complete up to that time.
 	Closed uint64
 }
 
-// CloseJournal raises Journal.Closed. It does not count in Catalog: clients learn nothing from it.
+// CloseJournal raises Journal.Closed. It does not increment State.Catalog, because it does not concern clients.
 type CloseJournal struct{ To uint64 }
 
 func (c *CloseJournal) apply(s *State) *Result {
@@ -41,12 +38,12 @@ func (*CloseJournal) traits() traits {
 
 func (c *CloseJournal) fields(f *codec) { number(f, &c.To) }
 
-// Reaches says whether every later change than a time is known.
+// Covers reports whether the journal has every change after t.
 func (j *Journal) Reaches(t uint64) bool {
-	return t >= j.From || len(j.Changes) < maxJournal // it has forgotten nothing yet
+	return t >= j.From || len(j.Changes) < maxJournal // nothing was evicted yet
 }
 
-// Latest is the time of the last change; 0: there is none.
+// Latest returns the timestamp of the last change, or 0 if there is none.
 func (j *Journal) Latest() uint64 {
 	if n := len(j.Changes); n > 0 {
 		return j.Changes[n-1].Time
@@ -54,11 +51,12 @@ func (j *Journal) Latest() uint64 {
 	return 0
 }
 
-// journalUnbegun is of a cluster that has changed its catalog at level 1. Its journal
-// begins with the first change after that.
+// journalNotStarted marks a cluster that has changed its catalog at Level1. Its journal starts with the first change
+// at a later level.
 const journalUnbegun = math.MaxUint64
 
-// note adds a change. Times grow, whatever the proposers' clocks say.
+// appendJournal adds a change. Its timestamp is above all earlier ones and above Closed, even if the proposer's clock
+// is behind.
 func (s *State) note(at uint64, c api.CatalogChange) {
 	if s.Level < Level2 {
 		return
@@ -88,7 +86,7 @@ func (s *State) noteChange(at uint64, change api.CatalogChange, c *Collection) {
 	s.note(at, change)
 }
 
-// Since are the changes after a time.
+// Since returns the changes after t.
 func (j *Journal) Since(t uint64) []api.CatalogChange {
 	i := slices.IndexFunc(j.Changes, func(c api.CatalogChange) bool { return c.Time > t })
 	if i < 0 {

@@ -10,13 +10,14 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Feeds close the journal a little into the future, and a change gets a timestamp above that. All clocks follow the
-// journal, so later writes would be dated in the future, and a restore to a time of day would miss them. The
-// leader therefore delays a change until that time has come, and lets no feed close the journal further meanwhile:
+// Change streams close the journal slightly in the future, and a change gets a timestamp above that. All clocks
+// follow the journal, so later writes would have future timestamps, and a restore to a wall clock time would miss
+// them. The leader therefore delays a change until the closed timestamp has passed, and holds back further closes
+// meanwhile:
 //
 //	close to T ──► a change arrives ──► waits until T ──► is proposed ──► the next close is proposed
 //
-// No order of timestamps depends on this.
+// The order of timestamps is correct without this delay.
 
 // maxJournalWait is the longest delay. A time that is further ahead comes from a wrong clock.
 const maxJournalWait = time.Second
@@ -76,7 +77,7 @@ func (s *Service) proposeInTurn(ctx context.Context, log Log, c *Command, data [
 	if s.opts.Now == nil || !closes && !c.changesJournal(s.View()) || mutant.On(mutant.JournalAhead) {
 		return proposeTo(ctx, log, data)
 	}
-	id, _, _, _ := c.request() // the journal has the time of some requests
+	id, _, _, _ := c.request() // some requests are journaled at the time of their ID
 	s.awaitTime(ctx, hlc.Timestamp(id.Time))
 	turn := s.turns.join(closes)
 	defer s.turns.leave(turn)

@@ -90,7 +90,7 @@ func TestDefinitionsHaveTheirOwnLimit(t *testing.T) {
 	c.rejects("", Command{Rename: &Rename{Request: c.id(), Names: []NewName{{From: "c", To: "e"}}}}, "no space")
 }
 
-// A node downloads a large state once, although the catalog changes and other nodes ask for it meanwhile.
+// A node downloads a large state once, although the catalog changes and other nodes request it meanwhile.
 func TestDownload(t *testing.T) {
 	m, apply := indexed(t)
 	addTenants(m, 2400, 1000)

@@ -7,34 +7,40 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Level is a cluster level: it says what an entry of a replicated log means.
-// Apply's effect depends on the entry, the state before it, and the level that
-// is in force there. A log entry raises the level; the entries before it keep
-// their effect for ever. So a replica that replays its log with a newer build
-// agrees with those that applied it with an older one.
+// Level is a cluster level: the replicated version that determines the effect of a log entry.
 //
-// Every change to what Apply does comes under the next level, however small a
-// mend it is. A level that no release had may still change.
+// During a rolling upgrade, replicas of one group run different builds, and a new build replays entries that an old
+// one has applied. All must reach the same state. So the effect of an entry depends only on the entry, the state
+// before it, and the level in force at that position of the log. The level rises in these steps:
+//  1. Each node registers the highest level that its build supports (Node.Level).
+//  2. An operator runs idb cluster finalize, which proposes Raise. The step from Level1 to Level2 is automatic.
+//  3. The placement group accepts Raise if every node that is not lost supports the new level.
+//  4. The leader of each shard group proposes the level to its own log (Steps.Raise).
+//
+// Invariants:
+//   - The level rises by one at a time and never falls. Entries before a Raise keep their effect forever.
+//   - Service.Propose rejects a command below the level that it requires (Command.Requires).
+//   - A node that does not support the cluster's level cannot join.
+//   - Every change to the behavior of Apply, even a small fix, belongs to a new level. Only a level that has not been
+//     released may still change.
 type Level uint32
 
 const (
-	// Level1 is what entries mean in data directories of format 7.
+	// Level1 is the level of data directories of format 7.
 	Level1 Level = 1
-	// Level2: versions of a document never begin again, reads can retain history,
-	// and groups keep moments, by which leaders tell what is old. Documents have
-	// the second form, and IDs may stand for other values than strings.
+	// Level2: a document's version never restarts, reads can retain history, and groups store time markers, from
+	// which leaders compute the age of data. Documents have the second form, and IDs may have other types than
+	// string.
 	Level2 Level = 2
-	// Level3: partitions move between shard groups, and shard groups come and go.
-	// A feed gets a commit that a shard group hears of after the collection was dropped.
-	// A step of an index's build ends when it has written many entries.
-	// The catalog has a limit in bytes.
-	// Below Level3 nobody asks for a move, since builds that run side by side may carry it
-	// out differently.
+	// Level3: partitions move between shard groups, and shard groups are added and removed. A change stream delivers
+	// a commit that a shard group resolves after the collection was dropped. A step of an index build ends when it
+	// has written many entries. The catalog has a size limit. Below Level3 no move is proposed, because the builds of
+	// a mixed cluster may execute it differently.
 	Level3 Level = 3
 	// Level4: the catalog accepts index definitions and settings that older builds cannot apply.
 	// New indexes have version 2 (package fsm/index).
 	// The catalog keeps its history, and a restored document keeps its version and creation time.
-	// Every shard group keeps a dropped collection for the holds that exist at the drop.
+	// Every shard group retains a dropped collection for the history leases that exist at the drop.
 	// A history lease on all collections does not delay a move for history that is already gone.
 	// A document's version records how it was written (txn.Provenance).
 	// Descriptors have versions, index definitions and changeable options, and the catalog has views.
@@ -45,8 +51,9 @@ const (
 	// Level5: users have quotas, and the catalog has a reserve (quotas.go). A history lease can name its user.
 	// A geospatial index rejects a document with too many positions.
 	// The number of shard groups can be automatic (grow.go), and reads between nodes carry votes.
-	// A job's checkpoint can be outside its home record. Access policies have version 2, and a name keeps its
-	// protection (protection.go). An erasure ends older transactions (erasure.go). Several drops can be one change (dropall.go).
+	// A job's checkpoint can be stored outside the job's main record.
+	// Access policies have version 2, and a name keeps its protection (protection.go).
+	// An erasure ends older transactions (erasure.go). Several drops can be one change (dropall.go).
 	// A transaction's scan has one participant in each shard group (txn.Range.Group), and may have a filter.
 	// Users and roles have what MongoDB's need (mongoaccess.go).
 	// Top-level field names can begin with $, a unique index takes larger arrays, and a time series sorts the fields
@@ -57,7 +64,7 @@ const (
 	LatestLevel = Level5
 )
 
-// Brings is what a cluster can do from this level on, for people.
+// Features describes what a level enables, for messages to users.
 func (l Level) Brings() string {
 	switch l {
 	case Level2:
@@ -72,7 +79,7 @@ func (l Level) Brings() string {
 	return "what only newer builds know"
 }
 
-// orFirst reads a level that a record of an older build does not have.
+// orFirst returns Level1 for zero, because records of older builds have no level.
 func (l Level) orFirst() Level { return max(l, Level1) }
 
 // oldMaxIDBytes bounds an ID below Level4.
@@ -94,7 +101,7 @@ func (l Level) maxNodes() int {
 	return oldMaxNodes
 }
 
-// Form is the form of documents that entries may bring.
+// Form returns the newest document form that entries may contain.
 func (l Level) Form() doc.Form {
 	if l >= Level2 {
 		return doc.Form2
@@ -102,8 +109,8 @@ func (l Level) Form() doc.Form {
 	return doc.Form1
 }
 
-// Raise raises the cluster level by one. Every registered node must read the
-// level, except one that is lost: one that does not would halt.
+// Raise raises the cluster level by one. Every registered node that is not lost must support the new level, because
+// its replicas would halt otherwise.
 type Raise struct{ To Level }
 
 func (*Raise) traits() traits { return traits{kind: kindRaise, level: Level1} }
@@ -121,10 +128,9 @@ func (c *Raise) fields(f *codec) {
 	}
 }
 
-// raisesItself says whether the level is to rise without being asked: from that of the
-// first release, when every registered node reads the next one. Data directories of that
-// release are of an older format, so there is no way back that it could bar. All
-// later levels wait for an operator (idb cluster finalize).
+// upgradesAutomatically reports whether the level should rise without an operator. That is so only at Level1, once
+// every registered node supports the next level. Data directories of the first release have an older format, so no
+// downgrade is lost. All later levels wait for idb cluster finalize.
 func (s *State) raisesItself() bool {
 	if s.Level.orFirst() > Level1 {
 		return false
@@ -137,7 +143,7 @@ func (s *State) raisesItself() bool {
 	return len(s.Nodes) > 0
 }
 
-// lowestLevel is the newest level that all of these nodes read.
+// lowestLevel returns the highest level that all of the nodes support.
 func lowestLevel(nodes []Node) Level {
 	lowest := LatestLevel
 	for i := range nodes {
@@ -148,7 +154,7 @@ func lowestLevel(nodes []Node) Level {
 
 func (s *State) raise(to Level) *Result {
 	if to <= s.Level.orFirst() {
-		return &Result{} // raised before
+		return &Result{} // already raised
 	}
 	if to > s.Level.orFirst()+1 {
 		return refuse(api.CodeBadRequest, "the cluster level is %d and rises by one at a time, not to %d", s.Level.orFirst(), to)

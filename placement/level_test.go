@@ -93,7 +93,7 @@ func TestUniqueNames(t *testing.T) {
 	deep := strings.Repeat("a.", 63) + "a"
 	for _, c := range []struct {
 		path          string
-		first, second string // part of the refusal
+		first, second string // part of the rejection
 	}{
 		{"email", "", ""},
 		{"a._id", "", ""},

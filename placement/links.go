@@ -48,7 +48,7 @@ type Link struct {
 	Retries  uint64 // counts the requests to retry its parked changes, or to reseed an exact standby
 }
 
-// SetLinks replaces the links, if they are still at Links.Version. Under one Request it is done once.
+// SetLinks replaces the links, if they are still at Links.Version. It is applied at most once per Request.
 type SetLinks struct {
 	Request        api.RequestID
 	Action, Detail string // for the audit log

@@ -9,15 +9,37 @@ import (
 	"github.com/impossibledb/idb/client/audit"
 )
 
-// Machine is the replicated state of the placement group. Apply and Restore
-// are called from one goroutine, raft's; everything else from any.
+// Machine is the replicated state machine of the placement group.
 //
-// Apply's answer depends on the entry and the state before it and on nothing
-// else. It has no clock and no I/O: times and maps come in the entry.
+// Every node routes requests by its own copy of the State, and that copy may be stale. The state machine therefore
+// puts all changes in one order and gives them version numbers, by which other components detect a stale copy:
+//   - State.Epoch increases when a request that was routed by the previous state could be wrong: a partition has a
+//     new owner, replicas have moved, or writes must observe a changed descriptor. Requests carry their epoch. A
+//     shard group rejects a request for a partition that it does not own, or from before the collection's last fence.
+//     The gateway then refreshes its view and retries.
+//   - State.Catalog increases with the other changes. Watchers wait for both.
+//
+// Apply processes an entry in these steps:
+//  1. It decodes the Command. An entry that it cannot decode halts the replica.
+//  2. If the command's request ID has a stored result, it returns that result (resultTable).
+//  3. It runs the command on a shallow copy of the state. The command clones whatever it modifies.
+//  4. It undoes and rejects the command if the new state exceeds a quota or a size limit.
+//  5. It records the catalog revisions and the audit record, and stores the result.
+//  6. If Epoch, Catalog or Journal.Closed has changed, it publishes the copy and wakes the watchers.
+//
+// Invariants:
+//   - The effect of an entry depends only on the entry and the state before it. Apply has no clock and does no I/O:
+//     the proposer puts timestamps and plans into the entry.
+//   - A published State is never modified, so readers take no lock.
+//   - Epoch and Catalog never decrease. A command that changes the state must increase one of the three values of
+//     step 6, or its change is discarded.
+//   - A request ID takes effect at most once.
+//
+// Raft calls Apply and Restore from one goroutine. The other methods are safe for concurrent use.
 type Machine struct {
 	view atomic.Pointer[View]
 
-	// applying keeps state and answers together: a snapshot has both as of one
+	// applying is held during Apply, so that a snapshot has the state, the results and the audit log as of the same
 	// entry.
 	applying sync.Mutex
 	answers  answers  // guarded by applying
@@ -28,7 +50,7 @@ type Machine struct {
 	recent  []recentEntry // guarded by mu; the last entries up to the published state, without gaps
 }
 
-// NewMachine makes a machine that belongs to no cluster.
+// NewMachine returns a state machine that belongs to no cluster yet.
 func NewMachine() *Machine {
 	m := &Machine{changed: make(chan struct{})}
 	m.view.Store(NewView(emptyState()))
@@ -39,19 +61,18 @@ func emptyState() *State {
 	return &State{Settings: api.Settings{RetentionSeconds: DefaultRetentionSeconds}}
 }
 
-// View is the present version. It never blocks and never returns nil.
+// View returns the current state. It never blocks and never returns nil.
 func (m *Machine) View() *View { return m.view.Load() }
 
-// Changed is closed when a version newer than every one read before the call
-// is published. Take the channel first, then the View.
+// Changed returns a channel that is closed when the next state is published. Call it before View, or a change can be
+// missed.
 func (m *Machine) Changed() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.changed
 }
 
-// Apply carries out one log entry. An error means that the entry cannot be
-// understood by this version of the software: the replica must halt.
+// Apply applies one log entry. An error means that this build cannot decode the entry, and the replica must halt.
 func (m *Machine) Apply(index uint64, data []byte) (*Result, error) {
 	if len(data) == 0 { // raft's own entries
 		return &Result{}, nil
@@ -74,11 +95,11 @@ func (m *Machine) Apply(index uint64, data []byte) (*Result, error) {
 	return result, nil
 }
 
-// maxMessageBytes bounds the message of an answer that is remembered.
+// maxMessageBytes bounds the message of a stored result.
 const maxMessageBytes = 4 << 10
 
-// once runs a command, or answers what another attempt of the same request was
-// answered. Only "not yet" is not kept: nothing was decided.
+// applyOnce runs a command, or returns the stored result of an earlier attempt of the same request. A result with
+// CodeUnavailable is not stored, because it decides nothing and a retry may succeed.
 func (m *Machine) once(s *State, c Command) *Result {
 	id, kind, name, ok := c.request()
 	if !ok || s.ClusterID == "" {
@@ -88,7 +109,7 @@ func (m *Machine) once(s *State, c Command) *Result {
 		return r
 	}
 	r := m.step(s, &c)
-	if s.Level >= Level3 { // it may repeat what the client sent
+	if s.Level >= Level3 { // the message may quote the client's input
 		r.Message = audit.Clean(r.Message, maxMessageBytes)
 	}
 	if r.Code != api.CodeUnavailable {
@@ -116,7 +137,7 @@ func (m *Machine) step(s *State, c *Command) *Result {
 	return r
 }
 
-// run is all that a command does to the state.
+// run applies a command to the state, and records the catalog revisions that it causes.
 func (s *State) run(c *Command) *Result {
 	before := *s
 	r := s.within(*c)
@@ -124,10 +145,11 @@ func (s *State) run(c *Command) *Result {
 	return r
 }
 
-// within is step, but it refuses what would make the state larger than its limits, or exceed a
-// quota. Replicas have to agree, so the answer depends on the state alone.
+// stepWithinLimits is step, but it rejects a command that would exceed a size limit or a quota. All replicas must
+// agree, so the decision depends only on the state.
 func (s *State) within(c Command) *Result {
-	// Names grow when a rename ends, which cannot be refused. So the next one is, before the list exceeds a frame.
+	// Names grow when a rename finishes, which cannot be rejected. So the next rename is rejected instead, before the
+	// list of collections exceeds a frame.
 	if c.Rename != nil && s.Level >= Level5 && s.sharedSize() > s.maxBytes(true) {
 		return refuse(api.CodeTooManyItems, "the catalog has no space for new names (first drop some collections)")
 	}
@@ -164,14 +186,14 @@ func (s *State) rejectForSize(before *State, limit int) *Result {
 		"and at most %d are possible (first drop some that nobody needs)", size, limit)
 }
 
-// Snapshot is the state's bytes and what was answered to requests.
+// Snapshot encodes the state, the stored results and the audit log.
 func (m *Machine) Snapshot() ([]byte, error) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
 	return encodeSnapshot(m.View().State, &m.answers, &m.audit), nil
 }
 
-// Restore replaces the state by a snapshot. On an error nothing has changed.
+// Restore replaces the state with a snapshot. After an error the state is unchanged.
 func (m *Machine) Restore(snapshot []byte) error {
 	s, a, l, err := decodeSnapshot(snapshot)
 	if err != nil {
@@ -195,8 +217,8 @@ func (m *Machine) publish(s *State) {
 	m.mu.Unlock()
 }
 
-// step changes s, which shares its slices with the published state: the elements
-// that it sees are never written to.
+// step applies a command to s. s shares its slices with the published state, so the elements that the published state
+// sees must never be written.
 func (s *State) step(c Command) *Result {
 	op := c.operation()
 	if c.InitCluster != nil || c.FinishInit != nil {

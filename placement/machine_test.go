@@ -408,8 +408,7 @@ func TestGroupIDs(t *testing.T) {
 	}
 }
 
-// What is remembered is bounded: the oldest goes, and an ID as old as it is
-// refused from then on, not run again.
+// The stored results are bounded. The oldest is evicted, and an ID that is as old is then rejected, not run again.
 func TestAnswersAreBounded(t *testing.T) {
 	m := NewMachine()
 	index := uint64(0)
@@ -431,7 +430,7 @@ func TestAnswersAreBounded(t *testing.T) {
 			t.Fatalf("request %d: %+v", i, r)
 		}
 	}
-	if r := drop(9, 1); r.Code != api.CodeCollectionNotFound { // is run, and forgotten at once
+	if r := drop(9, 1); r.Code != api.CodeCollectionNotFound { // it runs, and is evicted at once
 		t.Errorf("the oldest while nothing was forgotten: %+v", r)
 	}
 	if r := drop(9, 1); r.Code != api.CodeOutcomeExpired {
@@ -474,8 +473,8 @@ func TestAnswersAreBounded(t *testing.T) {
 	}
 }
 
-// A snapshot or entry that was cut or changed is refused or decodes, and never
-// panics; what decodes encodes to the same state.
+// A truncated or corrupted snapshot or entry is rejected or decodes, and never panics. What decodes encodes to the
+// same state.
 func FuzzDecode(f *testing.F) {
 	m := NewMachine()
 	for i, c := range append(sampleCommands(), descriptorCommands()...) {
@@ -603,8 +602,7 @@ func TestGoldenBytes(t *testing.T) {
 	}
 }
 
-// What older nodes can read is written as they know it, and what they cannot is
-// refused by them as newer, not as damaged.
+// Records that older nodes can read are written in their format. They reject the others as newer, not as damaged.
 func TestLeadersVersion(t *testing.T) {
 	m := NewMachine()
 	for i, c := range sampleCommands() {

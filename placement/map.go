@@ -11,21 +11,20 @@ import (
 	"github.com/impossibledb/idb/fsm/cow"
 )
 
-// How the map is spread. They are used when a map is computed and are in no
-// entry, so they may change with a release.
+// Parameters of ComputeMap. Apply does not depend on them, so they may change with a release.
 const (
-	// mapLoad bounds a group's partitions to this many times the average. More
-	// makes groups uneven; less moves more partitions when groups change.
+	// mapLoad bounds a group's partitions to this multiple of the average. A higher value allows more imbalance. A
+	// lower one moves more partitions when groups are added or removed.
 	mapLoad = 1.05
-	// ringReplicas is how often a group is on the library's ring.
+	// ringReplicas is the number of virtual nodes of a group on the hash ring.
 	ringReplicas = 20
 )
 
 // DefaultPartitions is the largest prime for which every partition can have a shard group of its own.
 const DefaultPartitions = 1021
 
-// CheckPartitions refuses a partition count that is no prime, out of range, or
-// that cannot be spread over the shard groups.
+// CheckPartitions rejects a number of partitions that is not prime, is out of range, or cannot be spread over the
+// shard groups.
 func CheckPartitions(shards, partitions int) error {
 	switch {
 	case partitions < 2 || partitions > MaxPartitions:
@@ -43,13 +42,13 @@ func CheckPartitions(shards, partitions int) error {
 	return nil
 }
 
-// mapBound is the most partitions that a group may own. It is the library's
-// own formula, in the library's own order of operations.
+// mapBound returns the most partitions that a group may own. It repeats the library's formula with the same order of
+// operations, so that both round alike.
 func mapBound(shards, partitions int) int {
 	return int(math.Ceil(float64(uint64(partitions)/uint64(shards)) * mapLoad))
 }
 
-// mapFloor is the fewest that a group should own.
+// mapFloor returns the fewest partitions that a group should own.
 func mapFloor(shards, partitions int) int {
 	return max(1, int(float64(partitions/shards)/mapLoad))
 }
@@ -59,7 +58,7 @@ func mapFloor(shards, partitions int) int {
 // "g1" and "g11" would share keys.
 type member struct {
 	group GroupID
-	name  string // the library asks for it at each step along the ring
+	name  string // cached: the library calls String at each step along the ring
 }
 
 func (m *member) String() string { return m.name }
@@ -68,13 +67,14 @@ type ringHash struct{}
 
 func (ringHash) Sum64(b []byte) uint64 { return xxhash.Sum64(b) }
 
-// ringTarget is the library's answer, after a check that it has one.
+// ringTarget returns the owner of each partition according to the hash ring. It first checks that the partitions fit,
+// because the library panics otherwise.
 func ringTarget(groups []GroupID, partitions int) ([]GroupID, error) {
 	if err := CheckPartitions(len(groups), partitions); err != nil {
 		return nil, err
 	}
-	// The library loses ring positions when two hashes collide. Among 20,480
-	// of 64 bits it will not be seen, but then the refusal is ours to make.
+	// The library loses a ring position when two hashes collide. That is very unlikely among 20,480 hashes of 64
+	// bits, but it must be an error.
 	seen := make(map[uint64]GroupID, len(groups)*ringReplicas)
 	members := make([]consistent.Member, len(groups))
 	for i, g := range groups {
@@ -97,11 +97,24 @@ func ringTarget(groups []GroupID, partitions int) ([]GroupID, error) {
 	return target, nil
 }
 
-// ComputeMap answers partition → group. Without a previous map it is the
-// library's, levelled; with one, it is the previous map with the fewest moves
-// after which every partition has one of the groups and every group has no
-// fewer than the floor and no more than the bound; the library's answer decides
-// which partitions move, and where to, as far as that leaves a choice.
+// ComputeMap returns the owner of each partition, by consistent hashing with bounded loads (Mirrokni, Thorup and
+// Zadimoghaddam, 2016).
+//
+// Groups should own about equally many partitions, and a change of the groups should move few, because each move
+// copies a partition. The hash ring alone achieves neither: it has no lower bound, and the library reassigns every
+// partition when its members change. So the ring is only a preference:
+//  1. ringTarget computes the ring's owner of each partition, its target.
+//  2. The map starts as the previous one, or as the targets if there is none.
+//  3. Partitions whose group no longer exists get a new owner.
+//  4. Groups above mapBound give up partitions, first those whose target has too few.
+//  5. Groups below mapFloor take partitions from the fullest groups, first those whose target they are.
+//
+// Invariants of the result:
+//   - Every partition belongs to one of the groups.
+//   - Every group owns between mapFloor and mapBound partitions.
+//   - It differs from the previous map by the fewest moves that achieve this.
+//
+// ComputeMap runs at the proposer. The log carries its result, so Apply does not depend on the library.
 func ComputeMap(groups []GroupID, partitions uint32, previous []GroupID) ([]GroupID, error) {
 	groups = slices.Clone(groups)
 	slices.Sort(groups)
@@ -157,7 +170,7 @@ func (l *leveller) level() {
 		if _, ok := l.load[g]; ok {
 			l.load[g]++
 		} else {
-			loose = append(loose, PartitionID(p)) // its group is gone
+			loose = append(loose, PartitionID(p)) // its group no longer exists
 		}
 	}
 	for _, g := range l.groups {
@@ -166,8 +179,8 @@ func (l *leveller) level() {
 	for _, p := range loose {
 		l.give(p)
 	}
-	// Groups over the bound give up what the target wants elsewhere, first
-	// what it wants in a group that has too few.
+	// Groups above the bound give up partitions in three passes: those whose target is below the floor, those whose
+	// target is below the bound, and then any.
 	for pass := range 3 {
 		for p, g := range l.owners {
 			if l.load[g] <= l.bound {
@@ -184,7 +197,8 @@ func (l *leveller) level() {
 	l.fill()
 }
 
-// give finds a group for a partition that has none.
+// assign chooses the owner of an unassigned partition. That is its target, unless the target is full or only other
+// groups are below the floor. Then it is the emptiest group.
 func (l *leveller) give(p PartitionID) {
 	least, to := l.emptiest.First(), l.target[p]
 	switch {
@@ -198,8 +212,8 @@ func (l *leveller) give(p PartitionID) {
 	l.addLoad(to, 1)
 }
 
-// fill raises the groups under the floor. Each takes the first partition of the fullest groups that
-// the target wants there, or else the first of all that they have.
+// fill raises the groups that are below the floor. Each takes from the fullest groups: their first partition whose
+// target it is, or else their first partition.
 func (l *leveller) fill() {
 	everything, wanted := make([]int, len(l.owners)), map[GroupID][]int{}
 	for p, g := range l.target {
@@ -254,7 +268,7 @@ func (d *donors) offer(g GroupID) {
 
 func (d *donors) rank(g GroupID) uint64 {
 	if len(d.owned[g]) == 0 {
-		return 0 // of no group
+		return 0 // no group has this rank
 	}
 	return rank(MaxPartitions+1-d.l.load[g], d.owned[g][0])
 }
@@ -278,7 +292,7 @@ func nextPrime(n int) int {
 	return n
 }
 
-// nearestPrime is the prime next to n on either side, within the limits.
+// nearestPrime returns the prime that is closest to n, within the limits.
 func nearestPrime(n int) int {
 	for d := 1; ; d++ {
 		if isPrime(n-d) && n-d >= 2 {

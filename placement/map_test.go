@@ -368,7 +368,7 @@ func TestPlanMembers(t *testing.T) {
 	}
 }
 
-// Reconcile asks for exactly what is missing.
+// Reconcile returns exactly the missing steps.
 func TestReconcile(t *testing.T) {
 	m := NewMachine()
 	for i, c := range []Command{

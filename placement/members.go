@@ -10,53 +10,60 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// This file is how nodes join and leave, and how replicas move and are rebuilt.
-//
-// Arrange says where replicas should be. Each group's leader then changes its
-// Raft configuration one server at a time (NextChange), and reports with Settle
-// what is done. A node throws a replica away only when the state says that the
-// replica is out of the configuration.
-
-// ReplicaState is what the state knows of a replica beyond its group's list of
-// nodes. A replica that was made with its group has none.
+// ReplicaState is the state of a replica that was added, rebuilt or removed. A replica that was created with its
+// group has none.
 type ReplicaState struct {
 	Group GroupID // 0: the placement group
 	Node  NodeID
-	// Generation numbers the replicas that were made, or were told to go, after
-	// the cluster was formed. A node that runs an older generation than the one
-	// wanted throws it away and begins an empty one.
+	// Generation distinguishes successive replicas of a group on one node. Each request to build or remove a replica
+	// assigns a new one. A node that runs an older generation discards it and starts an empty replica.
 	Generation uint64
-	// Leaving: the group's leader is to take the replica out of the Raft
-	// configuration.
+	// Leaving is set until the group's leader has removed the replica from the Raft configuration.
 	Leaving bool
-	// Joining: the replica does not vote yet. If it is Leaving too, the node's
-	// former replica goes first.
+	// Joining is set until the replica is a voter. If Leaving is set too, the node's former replica is removed first.
 	Joining bool
 }
 
-// Arrange changes which nodes are in the cluster and where replicas should be.
-// The proposer plans it (members of package placement that begin with Plan).
-// Under one Request it is done once.
+// Arrange changes the nodes of the cluster and reassigns replicas. It is applied at most once per Request.
+//
+// The placement group records where replicas should be, but each group has its own Raft configuration, which only its
+// leader can change. Leaders and nodes can fail between any two steps, so each step is derived from the state and can
+// be repeated:
+//  1. The proposer plans the command with one of State's Plan methods.
+//  2. Apply gives each affected replica a new generation, and marks it as Joining, Leaving or both (ReplicaState).
+//  3. A node starts an empty replica for each generation that it is to build (Reconcile).
+//  4. The group's leader changes the Raft configuration one server at a time (State.NextChange). It adds a joining
+//     replica as a learner and promotes it when it has caught up. It then removes the leaving ones.
+//  5. The leader reports each finished change with Settle. A removed node leaves the cluster with its last replica.
+//
+// Invariants:
+//   - Apply rejects a plan that was made at another epoch.
+//   - Apply rejects a plan that would restart so many of a group's voters empty that the others are no majority,
+//     because the group could lose acknowledged writes. A group that never had a partition is abandoned instead.
+//   - A rebuilt replica leaves the configuration before its successor joins. Any other replica stays until all
+//     joining ones are voters.
+//   - A node discards a replica only when the state says that it is out of the configuration.
+//   - Settle names the generation, so a late report cannot finish a newer change.
 type Arrange struct {
 	Request api.RequestID
-	Epoch   Epoch // of the map that it was planned for
+	Epoch   Epoch // of the map for which it was planned
 
-	Admit   []Node      // waiting nodes that become members; only ID and Incarnation count
-	Rebuild []ReplicaID // replicas to make anew where they are
-	Groups  []Group     // where replicas are to be, every group in the order of the IDs
-	Members []NodeID    // who is to vote in the placement group
+	Admit   []Node      // waiting nodes that join the cluster; only ID and Incarnation are used
+	Rebuild []ReplicaID // replicas to rebuild on the same node
+	Groups  []Group     // the desired replicas of every group, by ID
+	Members []NodeID    // the desired voters of the placement group
 	Drained []NodeID    // nodes that are to have no replica
-	Removed []NodeID    // those among them that leave the cluster when they have none, and nodes that are to wait no more
+	Removed []NodeID    // drained nodes that then leave the cluster, and waiting nodes to remove
 }
 
-// ReplicaID names a replica.
+// ReplicaID identifies a replica.
 type ReplicaID struct {
 	Group GroupID
 	Node  NodeID
 }
 
-// Settle reports that the Raft configuration of a group follows the state in one
-// point: the replica is out of it, or, with Joined, votes.
+// Settle reports a finished change of a group's Raft configuration: the replica was removed or, if Joined is set, is
+// a voter.
 type Settle struct {
 	Group      GroupID
 	Node       NodeID
@@ -64,7 +71,7 @@ type Settle struct {
 	Joined     bool
 }
 
-// Await says that a node waits to become a member of the cluster.
+// Await registers a node that waits for an operator to admit it to the cluster.
 type Await struct{ Node Node }
 
 func (*Await) traits() traits { return traits{kind: kindAwait, version: membersVersion, level: Level1} }
@@ -73,8 +80,7 @@ func (c *Await) apply(s *State) *Result { return s.await(c.Node) }
 
 func (c *Await) fields(f *codec) { f.node(&c.Node) }
 
-// ReplicasOf are the nodes that should have a replica of a group, also of the
-// placement group.
+// ReplicasOf returns the nodes that should have a replica of a group. ID 0 is the placement group.
 func (s *State) ReplicasOf(id GroupID) []NodeID {
 	if id == 0 {
 		return s.Members
@@ -83,9 +89,8 @@ func (s *State) ReplicasOf(id GroupID) []NodeID {
 	return g.Replicas
 }
 
-// Serving are the nodes to ask for the state: the members of the placement group, and
-// those that are to leave it and have not left. While members change, only the latter
-// may have it.
+// Serving returns the nodes to poll for the state: the members of the placement group, and former members that have
+// not left it yet. During a membership change, only the latter may have the state.
 func (s *State) Serving() []NodeID {
 	if mutant.On(mutant.LeaversUnasked) {
 		return s.Members
@@ -93,7 +98,7 @@ func (s *State) Serving() []NodeID {
 	return s.nodesOf(0, nil)
 }
 
-// ReplicaState is what the state knows of one replica; the zero value if nothing.
+// ReplicaState returns the state of one replica. If none is stored, it has generation 0 and no flags.
 func (s *State) ReplicaState(g GroupID, n NodeID) ReplicaState {
 	if i, ok := s.findReplica(g, n); ok {
 		return s.Replicas[i]
@@ -109,7 +114,7 @@ func compareReplicas(a, b ReplicaState) int {
 	return cmp.Or(cmp.Compare(a.Group, b.Group), strings.Compare(string(a.Node), string(b.Node)))
 }
 
-// setReplica stores what is known of a replica, in a slice of its own.
+// setReplica stores the state of a replica, in a clone of s.Replicas.
 func (s *State) setReplica(r ReplicaState) {
 	i, found := s.findReplica(r.Group, r.Node)
 	s.Replicas = slices.Clone(s.Replicas)
@@ -120,7 +125,7 @@ func (s *State) setReplica(r ReplicaState) {
 	s.Replicas = slices.Insert(s.Replicas, i, r)
 }
 
-// WaitingNode is the node of that ID that waits to become a member.
+// WaitingNode returns the node with that ID that waits to be admitted.
 func (s *State) WaitingNode(id NodeID) (Node, bool) {
 	i := slices.IndexFunc(s.Waiting, func(n Node) bool { return n.ID == id })
 	if i < 0 {
@@ -134,7 +139,7 @@ func (s *State) await(n Node) *Result {
 		return refuse(api.CodeUnavailable, "the cluster takes no new nodes while some of its nodes run an older version (upgrade them, then retry)")
 	}
 	if known, ok := s.Node(n.ID); ok && known.Incarnation == n.Incarnation {
-		return &Result{} // a member
+		return &Result{} // already admitted
 	}
 	if n.ID == "" || n.Incarnation == "" || n.PeerAddr == "" {
 		return refuse(api.CodeBadClusterRequest, "a node that wants to join must say its ID, incarnation and peer address; it said %q, %q, %q", n.ID, n.Incarnation, n.PeerAddr)
@@ -158,7 +163,7 @@ func (s *State) await(n Node) *Result {
 	return &Result{}
 }
 
-// outdated refuses a new node that cannot read the cluster's entries.
+// rejectOutdated rejects a new node whose build does not support the cluster's level.
 func (s *State) outdated(n *Node) *Result {
 	if n.Level.orFirst() >= s.Level {
 		return nil
@@ -166,8 +171,8 @@ func (s *State) outdated(n *Node) *Result {
 	return refuse(api.CodeBadClusterRequest, "node %s reads cluster levels up to %d, and the cluster is at %d (start it with the cluster's version of idb)", n.ID, n.Level.orFirst(), s.Level)
 }
 
-// errPlanAgain is the answer to a plan for an older state. It is no answer to the
-// request: the proposer plans again.
+// rejectStalePlan rejects a plan that was made for an older state. The result is not stored, so the proposer can plan
+// again under the same request ID.
 func errPlanAgain() *Result {
 	return refuse(api.CodeUnavailable, "the cluster changed while this was planned (retry)")
 }
@@ -180,7 +185,7 @@ func (s *State) arrange(c *Arrange) *Result {
 		return errPlanAgain()
 	}
 	next := *s
-	fresh := map[NodeID]bool{} // members that come back with an empty disk
+	fresh := map[NodeID]bool{} // known nodes that return with an empty disk
 	next.Nodes, next.Waiting = slices.Clone(s.Nodes), slices.Clone(s.Waiting)
 	for _, a := range c.Admit {
 		n, ok := next.WaitingNode(a.ID)
@@ -231,8 +236,7 @@ func idsOf(gs []Group) []GroupID {
 	return ids
 }
 
-// arrangeGroup notes what has to happen so that a group's replicas are where s
-// has them. old is the state before.
+// arrangeGroup marks the replicas of a group that must join or leave to match s. old is the state before the command.
 func (s *State) arrangeGroup(old *State, id GroupID, fresh map[NodeID]bool, rebuild []ReplicaID) *Result {
 	was, now := old.ReplicasOf(id), s.ReplicasOf(id)
 	if len(now) == 0 || len(now) > MaxReplicas {
@@ -243,8 +247,8 @@ func (s *State) arrangeGroup(old *State, id GroupID, fresh map[NodeID]bool, rebu
 		r := old.ReplicaState(id, n)
 		had, wanted := slices.Contains(was, n), slices.Contains(now, n)
 		anew := fresh[n] || slices.Contains(rebuild, ReplicaID{id, n})
-		// One that leaves counts only if it is wanted again: it may be out already,
-		// or have joined without a vote.
+		// A leaving replica counts as a voter only if it is wanted again, because it may have been removed already,
+		// or may never have been promoted.
 		votes := (had && !r.Joining || !had && wanted && r.Leaving) && (!old.Lost(n) || mutant.On(mutant.LostVotes))
 		if votes {
 			voters++
@@ -255,7 +259,7 @@ func (s *State) arrangeGroup(old *State, id GroupID, fresh map[NodeID]bool, rebu
 		case had && wanted && !anew, !had && !wanted:
 			continue
 		case wanted:
-			// The node's former replica, if there is one, goes first.
+			// The node's former replica, if there is one, is removed first.
 			r.Leaving, r.Joining = had || r.Leaving, true
 			if votes {
 				lost++
@@ -273,7 +277,7 @@ func (s *State) arrangeGroup(old *State, id GroupID, fresh map[NodeID]bool, rebu
 	return nil
 }
 
-// nodesOf are the nodes that have a replica of a group, or should have one, and more.
+// nodesOf returns the nodes that have or should have a replica of a group, together with more, in order.
 func (s *State) nodesOf(id GroupID, more []NodeID) []NodeID {
 	all := append(slices.Clone(s.ReplicasOf(id)), more...)
 	for _, r := range s.Replicas {
@@ -288,7 +292,7 @@ func (s *State) nodesOf(id GroupID, more []NodeID) []NodeID {
 func (s *State) settle(c *Settle) *Result {
 	i, found := s.findReplica(c.Group, c.Node)
 	if !found || s.Replicas[i].Generation != c.Generation && !mutant.On(mutant.SettledLate) {
-		return &Result{} // reported before, or overtaken
+		return &Result{} // already reported, or superseded
 	}
 	r := s.Replicas[i]
 	switch {
@@ -309,7 +313,7 @@ func (s *State) settle(c *Settle) *Result {
 	return &Result{}
 }
 
-// dismiss forgets the nodes that are to leave and have no replica any more, or never had one: they only wait.
+// removeDrainedNodes removes the nodes of s.Removed that have no replica. That includes nodes that only wait to join.
 func (s *State) dismiss() {
 	for _, id := range s.Removed {
 		if s.holds(id) && !mutant.On(mutant.DismissedEarly) {
@@ -325,14 +329,14 @@ func (s *State) dismiss() {
 	}
 }
 
-// holds says whether a node has a replica, or should have one.
+// hasReplicaOn reports whether a node has a replica, or should have one.
 func (s *State) holds(id NodeID) bool {
 	return slices.Contains(s.Members, id) ||
 		slices.ContainsFunc(s.Groups, func(g Group) bool { return g.Has(id) }) ||
 		slices.ContainsFunc(s.Replicas, func(r ReplicaState) bool { return r.Node == id })
 }
 
-// checkMembers refuses a decoded state whose parts do not fit together.
+// checkMembers rejects a decoded state whose replicas or waiting nodes are out of order.
 func (s *State) checkMembers() error {
 	for i := 1; i < len(s.Replicas); i++ {
 		if compareReplicas(s.Replicas[i-1], s.Replicas[i]) >= 0 {
@@ -347,7 +351,7 @@ func (s *State) checkMembers() error {
 	return nil
 }
 
-// changed says that something of this file is in the state.
+// hasMembershipChanges reports whether the state needs a record of membersVersion.
 func (s *State) changed() bool {
 	return s.Generation != 0 || len(s.Waiting) > 0 || len(s.Drained) > 0
 }

@@ -259,8 +259,8 @@ func ids(names string) (out []NodeID) {
 	return out
 }
 
-// Whatever an operator asks, in any order, replicas get where they should be, and
-// no group is ever without a voter that has everything.
+// Whatever an operator requests, in any order, replicas reach their nodes, and every group always has a voter with
+// all entries.
 func TestMembersConverge(t *testing.T) {
 	runs := 300
 	if testing.Short() {
@@ -324,8 +324,7 @@ func TestMembersConverge(t *testing.T) {
 	}
 }
 
-// The placement group moves to a node that has nothing yet. Until it votes, others
-// have to ask the one that leaves.
+// The placement group moves to an empty node. Until that is a voter, other nodes must poll the leaving member.
 func TestServing(t *testing.T) {
 	w := newWorld(t, 1, 1, 1)
 	w.await(testNode("n2", 1))

@@ -9,8 +9,8 @@ import (
 
 const kindMirror = 143
 
-// Mirror gives an exact standby one part of its primary's catalog, wholly or not at all. The primary has validated
-// it, so no rule between collections applies. Exactly one part is set. Under one Request it is done once.
+// Mirror atomically applies one part of a primary's catalog to its exact standby. The primary has validated it, so no
+// rule between collections applies. Exactly one part is set. It is applied at most once per Request.
 type Mirror struct {
 	Request api.RequestID
 	Links   uint64 // the version of the links; after a promotion a late command does nothing
@@ -203,7 +203,7 @@ func (s *State) mirrorDrop(c *Collection, at uint64) {
 		s.dropCollection(drop, nil)
 		return
 	}
-	s.leaveNameByDrop(c) // if there is no room, the primary has kept nothing either
+	s.leaveNameByDrop(c) // if that exceeds the limit, the primary has kept nothing either
 	s.keptDrop(c, at)
 	s.revise(&before, &Command{DropCollection: drop})
 }

@@ -26,8 +26,8 @@ func (c *SetAccess) needsLevel5() bool {
 		inserts(c.Role) || slices.ContainsFunc(c.All.Roles, inserts)
 }
 
-// namedRights returns the permissions that messages and audit records name. An older gateway can propose the insert
-// permission below Level5, and all replicas must describe that change as the older ones do.
+// namedPermissions returns the permissions that messages and audit records name. An older gateway can propose the
+// insert permission below Level5, and all replicas must describe that change as the older ones do.
 func (s *State) namedRights(rights api.Rights) api.Rights {
 	if s.Level < Level5 {
 		return rights &^ api.RightInsert

@@ -8,30 +8,47 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// Partitions move between shard groups while clients read and write. This group decides how
-// each move ends; the leaders of the two groups do the work (router/engine/jobs/tasks/move.go).
+// Move is the transfer of a partition from a source group to a target group, while clients read and write it.
 //
-//	StartMoves ─► Copying: the target has the rows, and the source is fenced
-//	               ├─ EndMove, Commit ─► Committed: the map gives the partition to the target
-//	               └─ EndMove ─────────► Aborted: the source keeps it
-//	                                      └─ MoveDone of both groups: the move is forgotten, or begins anew
+// The two groups have separate Raft logs, and either leader can fail at any step, yet both must agree on the owner.
+// So the placement group decides the outcome, as the coordinator of a two-phase commit does. The leaders of the two
+// groups do the work (router/engine/jobs/tasks/move.go).
 //
-// A move ends once. Whoever comes later learns how.
+//	StartMoves ─► MoveCopying
+//	               ├─ EndMove, Commit ─► MoveCommitted ─┬─► MoveDone from both groups
+//	               └─ EndMove ─────────► MoveAborted ───┘
+//
+// The steps are:
+//  1. StartMoves assigns the move its number. The source copies the rows to the target, fences the partition, and
+//     sends the remaining changes.
+//  2. EndMove commits or aborts the move. A commit assigns the partition to the target and starts a new epoch.
+//  3. After a commit, the target activates the partition and the source removes its rows. After an abort, the source
+//     lifts the fence and the target removes what it has received.
+//  4. Each group reports MoveDone. The second report removes the move from the state, and restarts it under a new
+//     number if it was aborted with Again.
+//
+// Invariants:
+//   - A partition has at most one move at a time.
+//   - The outcome never changes. A later EndMove succeeds only if it requests the same outcome.
+//   - Move numbers only increase, so a shard group can ignore a late entry of an older move.
+//   - No move commits while a unique or global index is being built (State.BuildsValueIndex), or before a majority of
+//     the target's replicas are voters.
+//   - The target inherits the collection drops that the source has not confirmed.
 type Move struct {
-	// Number names the move for ever. Every log entry that is about it carries the number.
+	// Number identifies the move and is never reused. Every log entry about the move carries it.
 	Number    uint64
 	Partition PartitionID
 	From, To  GroupID
 	Phase     MovePhase
-	Epoch     Epoch     // Committed: of the map that gives the partition to the target
-	Done      []GroupID // that have done what follows from the end
-	// Again: an aborted move begins anew, under another number, when both groups are done.
+	Epoch     Epoch     // once committed: the epoch that assigns the partition to the target
+	Done      []GroupID // the groups that have applied the outcome
+	// Again restarts an aborted move under a new number when both groups are done.
 	Again  bool
-	Tries  uint64 // moves of the partition that were aborted before this one
-	Reason string // why the last one was
+	Tries  uint64 // the number of aborted attempts before this one
+	Reason string // why the last attempt was aborted
 }
 
-// MovePhase is how far a move is.
+// MovePhase is the state of a move.
 type MovePhase uint8
 
 // The numbers are on disk.
@@ -45,37 +62,37 @@ func (p MovePhase) String() string {
 	return [...]string{"", "copying", "committed", "aborted"}[p]
 }
 
-// StartMoves has partitions move. Under one Request it is done once.
+// StartMoves starts moves of partitions. It is applied at most once per Request.
 type StartMoves struct {
 	Request api.RequestID
 	Moves   []MoveOrder
 }
 
-// MoveOrder says where a partition is to go.
+// MoveOrder names a partition and its target group.
 type MoveOrder struct {
 	Partition PartitionID
 	To        GroupID
 }
 
-// EndMove ends a move, if it has not ended. Only a move whose target has everything may be
-// committed.
+// EndMove commits or aborts a move, unless it has an outcome. The proposer may commit only when the target has all
+// rows.
 type EndMove struct {
 	Number uint64
 	Commit bool
-	Again  bool   // the partition is to move still
+	Again  bool   // retry the move after the abort
 	Reason string // of an abort
 }
 
-// MoveDone says that a group has done what follows from a move's end.
+// MoveDone reports that a group has applied the outcome of a move.
 type MoveDone struct {
 	Number uint64
 	Group  GroupID
 }
 
-// maxReason bounds why a move was aborted, in bytes.
+// maxReason bounds Move.Reason, in bytes.
 const maxReason = 300
 
-// MoveOf is the move of a partition that is under way; nil: there is none.
+// MoveOf returns the partition's move in progress, or nil.
 func (s *State) MoveOf(p PartitionID) *Move {
 	i := slices.IndexFunc(s.Moves, func(m Move) bool { return m.Partition == p })
 	if i < 0 {
@@ -84,8 +101,8 @@ func (s *State) MoveOf(p PartitionID) *Move {
 	return &s.Moves[i]
 }
 
-// BuildsValues says that entries by value are given to documents that had none, group by
-// group: a partition that moved meanwhile could be passed over.
+// BuildsValueIndex reports whether a unique or global index is being built. Each group creates the entries for its
+// own documents, so both groups could skip a partition that moved meanwhile.
 func (s *State) BuildsValues() bool {
 	for c := range s.Collections.Unsettled() {
 		for j := range c.Indexes {
@@ -113,7 +130,7 @@ func (s *State) startMoves(c *StartMoves) *Result {
 		from := s.Owners[o.Partition]
 		if m := next.MoveOf(o.Partition); m != nil {
 			if m.Phase == MoveCopying && m.To == o.To || m.Phase == MoveAborted && m.Again && m.To == o.To {
-				continue // it is on its way
+				continue // already moving there
 			}
 			return refuse(api.CodeUnavailable, "partition %d is moving from %s to %s (wait until it is there)", o.Partition, m.From, m.To)
 		}
@@ -129,7 +146,7 @@ func (s *State) startMoves(c *StartMoves) *Result {
 	return &Result{}
 }
 
-// addMove begins a move, in a slice that is the state's own.
+// addMove starts a move. The caller must have cloned s.Moves.
 func (s *State) addMove(m Move) {
 	s.NextMove++
 	m.Number, m.Phase = s.NextMove, MoveCopying
@@ -166,7 +183,7 @@ func (c *EndMove) apply(s *State) *Result {
 		s.Vacant = slices.DeleteFunc(slices.Clone(s.Vacant), func(g GroupID) bool { return g == m.To })
 		s.Epoch++
 		m.Epoch = s.Epoch
-		for have := range s.Collections.Unsettled() { // what the source has not dropped yet, the target has to drop
+		for have := range s.Collections.Unsettled() { // the target inherits the source's pending drops
 			if c := *have; slices.Contains(c.Pending, m.From) && !slices.Contains(c.Pending, m.To) {
 				c.Pending = append(slices.Clone(c.Pending), m.To)
 				slices.Sort(c.Pending)
@@ -205,12 +222,12 @@ func (c *MoveDone) apply(s *State) *Result {
 	return &Result{}
 }
 
-// Moves end the record of a state that has had one:
+// A state that has ever had a move has this section near the end of its record:
 //
 //	| section u8 = 64 | next uvarint | n uvarint | that many: number, partition, from, to, phase, epoch uvarint |
 //	  groups that are done | again bool | tries uvarint | reason |
-//	| last ID of a group uvarint | groups that are to go | groups that hold nothing |
-const movesSection = 64 // no version of the journal, which comes before and may be missing
+//	| last ID of a group uvarint | ending groups | vacant groups |
+const movesSection = 64 // differs from every version byte of the optional journal before it
 
 func (f *codec) moves(s *State) {
 	if !f.finalSection(movesSection, s.NextMove != 0 || s.NextGroup != 0 || s.Balance.known()) {

@@ -12,12 +12,12 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// CheckCollectionName refuses a name that no collection can have at a cluster level: one
-// that is not 1 to 255 bytes of UTF-8 without NUL, $ and #. At Level1 names are
+// CheckCollectionName rejects a name that is invalid at a cluster level. A name has 1 to 255 bytes of UTF-8 without
+// NUL, $ and #. At Level1 it must match
 //
 //	[A-Za-z0-9][A-Za-z0-9_.-]{0,63}
 //
-// Names that start with an underscore are the system's.
+// Names that start with an underscore are reserved for the system.
 func CheckCollectionName(name string, at Level) error {
 	most := api.MaxCollectionBytes
 	if at < Level2 {
@@ -53,7 +53,7 @@ func CheckCollectionName(name string, at Level) error {
 // MaxSeparatorBytes bounds CollectionOptions.Separator.
 const MaxSeparatorBytes = 16
 
-// CheckCollectionOptions refuses options that cannot be kept at a cluster level.
+// CheckCollectionOptions rejects options that are invalid at a cluster level.
 func CheckCollectionOptions(o api.CollectionOptions, at Level) error {
 	if len(o.Separator) > MaxSeparatorBytes {
 		return fmt.Errorf("the ID separator has %d bytes; at most %d are allowed", len(o.Separator), MaxSeparatorBytes)
@@ -64,7 +64,7 @@ func CheckCollectionOptions(o api.CollectionOptions, at Level) error {
 	return cmp.Or(checkOrder(o), checkUnique(o.Unique, at))
 }
 
-// checkUnique refuses unique constraints that cannot be kept.
+// checkUnique rejects invalid unique constraints.
 func checkUnique(us []api.Unique, at Level) error {
 	if len(us) > api.MaxUnique {
 		return fmt.Errorf("%d unique constraints; at most %d are allowed", len(us), api.MaxUnique)
@@ -116,8 +116,8 @@ func checkUniquePath(path string, at Level) error {
 
 const maxRetentionSeconds = 100 * 366 * 24 * 3600
 
-// nearest is the name closest to the one given by edits (insert, remove,
-// replace, swap of neighbours), if it is close enough to be a likely typo.
+// nearest returns the name with the smallest edit distance (Edits) from the given one, or "" if none is close enough
+// to be a likely typo.
 func nearest(name string, names iter.Seq[string]) string {
 	limit := 1 + len(name)/4
 	best, bestDistance := "", limit+1
@@ -128,7 +128,7 @@ func nearest(name string, names iter.Seq[string]) string {
 		if leastEdits(name, candidate) > min(limit, bestDistance) {
 			continue
 		}
-		d := 1 // however many letters differ in case alone
+		d := 1 // a difference only in case counts as one edit
 		if name == candidate || lower(name) != lower(candidate) {
 			d = Edits(name, candidate)
 		}
@@ -160,10 +160,9 @@ func leastEdits(a, b string) int {
 	return edits
 }
 
-// Edits is how many edits make b of a: the restricted Damerau-Levenshtein
-// distance (optimal string alignment), in bytes.
+// Edits returns the restricted Damerau-Levenshtein distance (optimal string alignment) of a and b, in bytes.
 func Edits(a, b string) int {
-	for a != "" && b != "" && a[0] == b[0] { // such as the name of a database
+	for a != "" && b != "" && a[0] == b[0] { // skip a common prefix, such as the database
 		a, b = a[1:], b[1:]
 	}
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)

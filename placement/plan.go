@@ -10,8 +10,7 @@ import (
 	"github.com/impossibledb/idb/fsm/cow"
 )
 
-// CheckSpec refuses a cluster that cannot be formed: the numbers of shard
-// groups, replicas and partitions against the number of nodes.
+// CheckSpec rejects numbers of nodes, shard groups, replicas and partitions that cannot form a cluster.
 func CheckSpec(nodes, shards, replicas, partitions int) error {
 	switch {
 	case nodes < 1:
@@ -47,9 +46,8 @@ func sortedNodes(nodes []Node) []Node {
 	return slices.SortedStableFunc(slices.Values(nodes), func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// PlanGroups places the replicas of new shard groups: each group in as many
-// regions, then zones, as there are, and the nodes evenly filled; preferred
-// leaders as PlanLeaders has them.
+// PlanGroups places the replicas of new shard groups. It spreads each group over as many regions, and then zones, as
+// possible, and fills the nodes evenly. PlanLeaders chooses the preferred leaders.
 func PlanGroups(nodes []Node, shards, replicas int, leaders api.Leaders) ([]Group, error) {
 	if shards < 1 || shards > MaxShards {
 		return nil, fmt.Errorf("%d shard groups were requested; use 1 to %d", shards, MaxShards)
@@ -144,9 +142,9 @@ func bestNode(nodes []Node, candidates, held, picked []int, turn int) int {
 	return best
 }
 
-// PlanLeaders chooses the preferred leader of every group among its replicas,
-// in the order of groups. It depends on their replicas alone, but with LeadersAuto: then the
-// leaders are where the balancer has put them, and only those are chosen that have no replica.
+// PlanLeaders returns the preferred leader of every group, in the order of groups. The result depends only on their
+// replicas, except with LeadersAuto. Then the balancer's choices stay, and only a preferred leader without a replica
+// is replaced.
 func PlanLeaders(groups []Group, leaders api.Leaders) []NodeID {
 	groups = slices.Clone(groups)
 	if leaders == api.LeadersAuto {
@@ -168,7 +166,7 @@ func PlanLeaders(groups []Group, leaders api.Leaders) []NodeID {
 	return preferred
 }
 
-// keepLeaders chooses where nobody leads that has a replica: who leads the fewest.
+// keepLeaders replaces each preferred leader that has no replica with the replica that leads the fewest groups.
 func keepLeaders(groups []Group) {
 	leads := make(map[NodeID]int)
 	for _, g := range groups {
@@ -188,10 +186,9 @@ func keepLeaders(groups []Group) {
 	}
 }
 
-// gatherLeaders chooses preferred leaders on few nodes: again and again the
-// node that has a replica of most of the groups that are left, the first by ID
-// among equals. The fewest nodes of all would be a hard problem; greed finds
-// them wherever one node, or nodes without a group in common, hold all groups.
+// gatherLeaders puts the preferred leaders on few nodes. It repeatedly takes the node with replicas of most of the
+// remaining groups, the first by ID among equals. The minimum is a set cover, which is NP-hard. The greedy choice
+// finds it whenever one node, or nodes without a group in common, hold all groups.
 func gatherLeaders(groups []Group) {
 	of := make(map[NodeID][]int) // node → groups that are left
 	for i, g := range groups {
@@ -218,9 +215,9 @@ func gatherLeaders(groups []Group) {
 	}
 }
 
-// spreadLeaders chooses preferred leaders. It starts greedily and then moves
-// leaderships along chains of groups from the fullest node to emptier ones
-// until no chain helps, which is an even spread wherever one exists.
+// spreadLeaders spreads the preferred leaders over the nodes. It starts greedily, and then shifts leaderships along
+// augmenting paths from the fullest nodes to emptier ones, until no path helps. That finds an even spread whenever
+// one exists.
 func spreadLeaders(groups []Group) {
 	led := make(map[NodeID][]int) // node → groups, ascending
 	most := 0
@@ -245,9 +242,9 @@ func spreadLeaders(groups []Group) {
 	}
 }
 
-// shiftLeader finds, breadth first, a chain from one of the fullest nodes to one that leads at least
-// two groups fewer, and shifts one leadership along it. If there is none, every node that it has
-// reached is stuck: no later chain can pass through them.
+// shiftLeader searches breadth first for a path from one of the fullest nodes to one that leads at least two groups
+// fewer, and shifts one leadership along it. If there is none, every node that it has reached is stuck: no later path
+// can pass through them.
 func shiftLeader(groups []Group, led map[NodeID][]int, stuck map[NodeID]bool, from NodeID) {
 	via := map[NodeID]int{from: -1} // node → group whose leadership reaches it
 	for queue := []NodeID{from}; len(queue) > 0; queue = queue[1:] {

@@ -31,8 +31,8 @@ type TriggerFeed struct {
 	Start               uint64 // it gets the changes after this timestamp
 }
 
-// SetPlugin replaces a plugin, if that is still at Plugin.Revision. 0 stands for none. Under one Request it is
-// done once.
+// SetPlugin replaces a plugin, if that is still at Plugin.Revision. Revision 0 means that it is not installed. It is
+// applied at most once per Request.
 type SetPlugin struct {
 	Request        api.RequestID
 	Action, Detail string // for the audit log

@@ -18,7 +18,7 @@ const (
 	maxPolicyHistoryBytes = 512 << 10
 )
 
-// SetPolicy sets or removes a policy. Under one Request it is done once.
+// SetPolicy sets or removes a policy. It is applied at most once per Request.
 type SetPolicy struct {
 	Request    api.RequestID
 	Collection string

@@ -75,7 +75,7 @@ func (s *State) leaveNameByDrop(c *Collection) *Result {
 	return no
 }
 
-// rejectIfUnprotected returns an error if there is no room for what leaveName would keep.
+// rejectIfUnprotected returns a rejection if what leaveName would keep exceeds maxProtectedBytes.
 func (s *State) rejectIfUnprotected(c *Collection) *Result {
 	kept := s.protectionOf(c)
 	if kept == nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// OpenID Connect providers. Their users are no users of the cluster: who they are and which groups
-// they are in stands in their tokens, or in the directory.
+// This file has the OpenID Connect providers. Their users are not in State.Users: their identities and groups come
+// from their tokens, or from the directory.
 
-// maxProviders is how many the cluster knows.
+// maxProviders bounds State.Providers.
 const maxProviders = 100
 
 // Provider finds a provider.
@@ -27,8 +27,8 @@ func (s *State) findProvider(name string) (int, bool) {
 	return slices.BinarySearchFunc(s.Providers, name, func(p api.Provider, name string) int { return cmp.Compare(p.Name, name) })
 }
 
-// Claimed is the user that a provider's token names, as PROVIDER:USER, with the roles that the
-// provider's groups have now; nil: there is no such provider, or its SCIM has no such active user.
+// TokenUser returns the user that a provider's token names as PROVIDER:USER, with the roles that the groups currently
+// map to. It returns nil if the provider does not exist, or if it uses SCIM and has no such active user.
 func (s *State) Claimed(name string, groups []string) *User {
 	provider, _, named := strings.Cut(name, ":")
 	p, ok := s.Provider(provider)
@@ -80,7 +80,7 @@ func (s *State) LoginProviders() (all []api.Provider) {
 	return all
 }
 
-// GroupsThatCount are those among a provider's user's groups that give a role now.
+// GroupsWithRoles returns those groups of a provider's user that currently map to a role.
 func (s *State) GroupsThatCount(name string, groups []string) (some []string) {
 	provider, _, _ := strings.Cut(name, ":")
 	if p, ok := s.Provider(provider); ok {
@@ -149,7 +149,7 @@ func (s *State) dropProvider(name string) *Result {
 	return &Result{}
 }
 
-// confidentialURL says that nobody on the way can change what is read there.
+// confidentialURL reports whether a URL is safe from tampering in transit: it uses HTTPS or a loopback address.
 func confidentialURL(s string) bool {
 	if rest, ok := strings.CutPrefix(s, "https://"); ok {
 		return rest != "" && rest[0] != '/'

@@ -17,8 +17,8 @@ const (
 	maxProfile          = 4 << 10
 )
 
-// Provision creates, changes or deletes an entry of the directory. Under one Request it is done once.
-// The catalog's history does not record it: a provider's first synchronization would displace all else.
+// Provision creates, changes or deletes an entry of the directory. It is applied at most once per Request. The
+// catalog's history does not record it, because a provider's first synchronization would displace all else.
 type Provision struct {
 	Request api.RequestID
 	Entry   api.DirectoryEntry // its Members are added to the group

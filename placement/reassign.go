@@ -8,48 +8,58 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// After a recovery the placement group and the shard groups may be of different moments: each goes
-// on from the last log entry that its one replica had. So the map may give a partition that moved
-// shortly before to a group that does not own it, while its rows are in another one.
-//
-//	Holdings of all groups ─► PlanReassign ─► Reassign: the map follows the rows
-//	                                      └─► the owner takes the partition over, the others remove what they have of it
-
-// Held says what a shard group has of a partition. Larger is closer to what clients were told last.
+// Held is how much of a partition a shard group has. A larger value is closer to the last acknowledged state.
 type Held uint8
 
-// Of HeldFenced and HeldArrived of the same move the rows are the same.
+// HeldFenced and HeldArrived of the same move have the same rows.
 const (
 	HeldNothing Held = iota
-	HeldPart         // rows that arrive, or are being removed
-	HeldFenced       // all rows, up to when the group was to give them away
-	HeldArrived      // all rows that another group had then
+	HeldPart         // some rows, which are arriving or being removed
+	HeldFenced       // the source: all rows up to its fence
+	HeldArrived      // the target: all rows that the source had at its fence
 	HeldOwned        // the group owns the partition
 )
 
-// Holding is what a group has of one partition; Number is that of the partition's last move there.
+// Holding is what a group has of one partition. Number is that of the partition's last move in this group.
 type Holding struct {
 	Held   Held
 	Number uint64
 }
 
-// Holdings is what a shard group has, as its leader says.
+// Holdings is a leader's report of the partitions that its shard group stores.
 type Holdings struct {
-	Epoch      Epoch  // the largest that it has heard of
-	LastMove   uint64 // the largest number of a move that it has heard of
+	Epoch      Epoch  // the highest epoch that the group has seen
+	LastMove   uint64 // the highest move number that the group has seen
 	Partitions map[PartitionID]Holding
 }
 
-// Reassign gives partitions to the shard groups that have their rows. It ends their moves.
+// Reassign assigns partitions to the shard groups that have their rows, after a Recovery.
+//
+// In a recovery, the placement group and each shard group continue from the last log entry of their one surviving
+// replica. So they may have stopped at different steps of a move: the map can name a group that does not own the
+// partition, or two groups can own it. The leader of the placement group repairs this:
+//  1. It collects the Holdings of all shard groups.
+//  2. State.PlanReassign finds the partitions whose holdings do not match the state. For each it chooses the group
+//     that has all rows by the latest move.
+//  3. Reassign updates the map, and removes the moves of those partitions.
+//  4. The new owner takes the partition over. Only then do the other groups remove their rows.
+//
+// Invariants:
+//   - A group that owns a partition both by its own log and by the map keeps it, because it may have served writes
+//     since.
+//   - A partition is never assigned to a group that has only some of its rows.
+//   - Apply rejects the plan if the state has changed since the holdings were requested.
+//   - Afterwards the epoch and the move numbers exceed all that any group has seen, including those that the
+//     placement group has lost.
 type Reassign struct {
-	Catalog uint64 // of the state that it was planned for
-	Epoch   Epoch  // no group has heard of a later one
-	Last    uint64 // nor of a move with a larger number
+	Catalog uint64 // of the state for which it was planned
+	Epoch   Epoch  // no group has seen a higher epoch
+	Last    uint64 // no group has seen a higher move number
 	Owners  []MoveOrder
 }
 
-// expected says that a group has of a partition what it should, or will have when the partition's
-// move ends.
+// expected reports whether a group's holding of a partition is consistent with the map and with the partition's move,
+// if it has one.
 func (s *State) expected(g GroupID, p PartitionID, x Holding) bool {
 	m := s.MoveOf(p)
 	switch {
@@ -67,8 +77,8 @@ func (s *State) expected(g GroupID, p PartitionID, x Holding) bool {
 	return x.Held == HeldOwned || x.Held == HeldArrived && x.Number == m.Number
 }
 
-// PlanReassign compares the map with what every shard group has. It answers nil if the map can stay,
-// and the partitions of which no group has all rows: only a copy has them.
+// PlanReassign compares the map with the holdings of every shard group. The plan is nil if nothing has to change.
+// lost lists the partitions of which no group has all rows, and which only a backup can restore.
 func (s *State) PlanReassign(held map[GroupID]*Holdings) (plan *Reassign, lost []PartitionID) {
 	plan = &Reassign{Catalog: s.Catalog, Epoch: s.Epoch, Last: s.NextMove}
 	for _, h := range held {
@@ -82,11 +92,11 @@ func (s *State) PlanReassign(held map[GroupID]*Holdings) (plan *Reassign, lost [
 			g := s.Groups[j].ID
 			x := held[g].Partitions[p]
 			fits = fits && s.expected(g, p, x)
-			// Who owns it by the map may have served it since.
+			// The owner by the map may have served the partition since, so it wins.
 			if g == owner && x.Held == HeldOwned {
 				x.Number = ^uint64(0)
 			} else if x.Held == HeldOwned && x.Number >= s.NextMove {
-				change = true // it gives the partition up by a later number
+				change = true // it needs a higher move number to give the partition up
 			}
 			whole := x.Held >= HeldFenced || x.Held == HeldPart && mutant.On(mutant.PartReassigned)
 			if whole && cmp.Or(cmp.Compare(x.Number, best.Number), cmp.Compare(x.Held, best.Held)) > 0 {
@@ -122,11 +132,11 @@ func (s *State) reassign(c *Reassign) *Result {
 			return errPlanAgain()
 		}
 		next.Owners[o.Partition] = o.To
-		if s.Level >= Level3 { // what the group has recorded since stays until it says that nothing is left
+		if s.Level >= Level3 { // the group may write audit records now, so it must be released again
 			next.Vacant = slices.DeleteFunc(slices.Clone(next.Vacant), func(g GroupID) bool { return g == o.To })
 		}
 		next.Moves = slices.DeleteFunc(next.Moves, func(m Move) bool { return m.Partition == o.Partition })
-		if slices.Contains(s.Ending, o.To) { // it still has to give the partition away
+		if slices.Contains(s.Ending, o.To) { // the group is being removed, so the partition moves on
 			stay := next.Staying()
 			next.addMove(Move{Partition: o.Partition, From: o.To, To: stay[int(o.Partition)%len(stay)].ID})
 		}

@@ -8,31 +8,30 @@ import (
 
 // Replica is what a node observes of a group that runs on it.
 type Replica struct {
-	Leading bool   // leads, and its barrier has passed
+	Leading bool   // it is the leader, and has applied its barrier
 	Commit  uint64 // log index
-	// Owned is the epoch of the last Own that was applied; zero: never any.
+	// Owned is the epoch of the last ownership command that it has applied; zero: none.
 	Owned Epoch
-	// Preferred is who it thinks should lead.
+	// Preferred is the preferred leader that the replica has stored.
 	Preferred NodeID
 	// Level is the cluster level that is in force in it.
 	Level Level
-	// Generation is ReplicaState's.
+	// Generation is the ReplicaState.Generation that it was built for.
 	Generation uint64
-	// Indexes returns those that it knows of a collection.
+	// Indexes returns the state of a collection's indexes in the group.
 	Indexes func(CollectionID) IndexSet
 	// Checked is Steps.Checked of the previous call, so that unchanged collections are not compared
 	// again. With zero all are compared.
 	Checked uint64
-	// Audited says that it has audit records.
+	// Audited is set if it has audit records.
 	Audited bool
 }
 
-// PeerState is what another node last answered about itself.
+// PeerState is the last status that another node has reported.
 type PeerState struct {
-	// Applied is, per group, how far its replica has come.
+	// Applied is the applied index of each of its replicas.
 	Applied map[GroupID]uint64
-	// Avoid says that it should not be given leaderships: it is draining, its
-	// disk is full, or it is not ready.
+	// Avoid is set if it should not become a leader: it is draining, its disk is full, or it is not ready.
 	Avoid bool
 }
 
@@ -40,29 +39,27 @@ type PeerState struct {
 type Observed struct {
 	Self     NodeID
 	Replicas map[GroupID]Replica // that of the placement group counts only for Steps.Transfer
-	// Member says that a replica of the placement group runs here.
+	// Member is set if a replica of the placement group runs here.
 	Member bool
-	// Peers has the other nodes that answered lately; one that is missing
-	// counts as down.
+	// Peers has the other nodes that have responded recently. A missing one counts as down.
 	Peers map[NodeID]PeerState
 }
 
-// Steps is what a node should do next. Every step may be done again without
-// harm, and a step that fails shows up in the next Reconcile.
+// Steps is what a node should do next. Every step is idempotent, and the next Reconcile returns a failed step again.
 type Steps struct {
 	RaiseCluster Level          // level to propose to the placement group; zero: none
 	Raise        []RaiseStep    // levels to propose to groups led here
 	Start        []Group        // replicas to start here
-	Build        []ReplicaState // replicas to begin anew here, empty, after the former ones are thrown away
-	Discard      []GroupID      // replicas to throw away here
+	Build        []ReplicaState // replicas to start empty here, after discarding the former ones
+	Discard      []GroupID      // replicas to discard here
 	Join         bool           // start a replica of the placement group here
-	Leave        bool           // end the one that runs here
-	Prefer       []Group        // replicas here to tell whom they should prefer
+	Leave        bool           // stop the one that runs here
+	Prefer       []Group        // replicas here whose preferred leader has changed
 	Own          []OwnStep      // first ownership, to propose to a group led here
 	Drop         []DropStep     // drops to propose to a group led here, then to confirm
-	Transfer     []TransferStep // leaderships to hand to the preferred node
-	Indexes      []IndexStep    // indexes to tell groups led here, or the catalog
-	Release      []GroupID      // groups led here that are to go and have nothing left
+	Transfer     []TransferStep // leaderships to transfer
+	Indexes      []IndexStep    // indexes to send to groups led here, or progress to report
+	Release      []GroupID      // groups led here that are being removed and are empty
 
 	// Checked is, for each group led here, a catalog version below which it has every change of indexes.
 	Checked map[GroupID]uint64
@@ -74,31 +71,30 @@ type RaiseStep struct {
 	To    Level
 }
 
-// OwnStep gives a group that never owned anything what the map gives it.
+// OwnStep gives a new group its initial partitions.
 type OwnStep struct {
 	Group      GroupID
 	Epoch      Epoch
 	Partitions []PartitionID
 }
 
-// DropStep makes a group forget a collection.
+// DropStep drops a collection in a group.
 type DropStep struct {
 	Group      GroupID
 	Collection CollectionID
 }
 
-// TransferStep hands leadership over.
+// TransferStep transfers the leadership of a group.
 type TransferStep struct {
 	Group GroupID
 	To    NodeID
 }
 
-// transferSlack is how many entries a preferred leader may lack. Leadership
-// transfer waits until it has them, and proposals wait with it, so it is kept
-// to what a loaded follower always lags by.
+// transferSlack is how many entries a preferred leader may lag. A leadership transfer blocks proposals until the
+// target has caught up, so this is only the usual lag of a follower under load.
 const transferSlack = 256
 
-// Reconcile compares what the placement group decided with what runs here.
+// Reconcile compares the state with what runs on a node, and returns the steps that close the gap. It is pure.
 func Reconcile(v *View, o Observed) Steps {
 	steps := Steps{Checked: map[GroupID]uint64{}}
 	if v.raisesItself() {
@@ -111,7 +107,7 @@ func Reconcile(v *View, o Observed) Steps {
 		r, running := o.Replicas[g.ID]
 		want := v.ReplicaState(g.ID, o.Self)
 		switch {
-		case want.Leaving && want.Joining && !mutant.On(mutant.BuiltBeside): // the former one has to be out first
+		case want.Leaving && want.Joining && !mutant.On(mutant.BuiltBeside): // the former replica must be removed first
 		case running && r.Generation < want.Generation, !running && want.Generation != 0:
 			steps.Build = append(steps.Build, want)
 			continue
@@ -132,8 +128,7 @@ func Reconcile(v *View, o Observed) Steps {
 			steps.Raise = append(steps.Raise, RaiseStep{Group: g.ID, To: r.Level.orFirst() + 1})
 			continue
 		}
-		// Ownership is never inferred from the map: only a group that has none
-		// is given its first; later changes are moves.
+		// Only a group that has never owned anything takes its partitions from the map. Later changes are moves.
 		if r.Owned == 0 {
 			steps.Own = append(steps.Own, OwnStep{Group: g.ID, Epoch: v.Epoch, Partitions: v.PartitionsOf(g.ID)})
 		}
@@ -155,7 +150,7 @@ func Reconcile(v *View, o Observed) Steps {
 	for id := range o.Replicas {
 		if g, ok := v.Group(id); ok && !g.Has(o.Self) && (!v.ReplicaState(id, o.Self).Leaving || mutant.On(mutant.DiscardedEarly)) {
 			steps.Discard = append(steps.Discard, id)
-		} else if !ok && id != 0 && id <= v.NextGroup { // the group is gone
+		} else if !ok && id != 0 && id <= v.NextGroup { // the group was removed
 			steps.Discard = append(steps.Discard, id)
 		}
 	}
@@ -167,7 +162,7 @@ func Reconcile(v *View, o Observed) Steps {
 	return steps
 }
 
-// transfer hands a group that is led here to its first successor that is healthy and has caught up.
+// transfer adds the transfer of a group that is led here to its first successor that is healthy and has caught up.
 func (steps *Steps) transfer(v *View, o *Observed, id GroupID) {
 	for _, to := range v.Successors(id, o.Self) {
 		p := o.Peers[to]

@@ -7,10 +7,9 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// Recovery says that an operator had the cluster go on after most replicas of some
-// groups were lost for ever (idb cluster recover). The state keeps it: what was
-// acknowledged shortly before may be missing, and the lost nodes' data must not come
-// back.
+// Recovery records that an operator has recovered the cluster after some groups permanently lost their quorum (idb
+// cluster recover). The state retains it forever, because writes that were acknowledged shortly before may be
+// missing, and the lost nodes must not return with their data.
 type Recovery struct {
 	ID     string // the code that the operator confirmed
 	Time   uint64 // Unix milliseconds, by the clock of the operator's machine
@@ -18,28 +17,28 @@ type Recovery struct {
 	Lost   []LostNode
 }
 
-// RecoveredGroup is a group that goes on with one replica.
+// RecoveredGroup is a group that continues from one surviving replica.
 type RecoveredGroup struct {
 	ID    GroupID // 0: the placement group
-	Node  NodeID  // whose replica it is
+	Node  NodeID  // the node of the surviving replica
 	Index uint64  // the last log entry that this replica had
 }
 
-// LostNode is a node as it was before its data was lost.
+// LostNode identifies a node whose data was lost.
 type LostNode struct {
 	ID          NodeID
 	Incarnation string
 }
 
-// MaxRecoveries bounds what the state keeps of them.
+// MaxRecoveries bounds State.Recoveries.
 const MaxRecoveries = 1000
 
-// Declares says that the recovery declared a node lost.
+// Declares reports whether the recovery declared a node lost.
 func (r *Recovery) Declares(n NodeID, incarnation string) bool {
 	return slices.Contains(r.Lost, LostNode{n, incarnation})
 }
 
-// RecoveredWithout is the recovery that declared a node lost; nil: none did.
+// RecoveredWithout returns the recovery that declared a node lost, or nil.
 func (s *State) RecoveredWithout(n NodeID, incarnation string) *Recovery {
 	for i := range s.Recoveries {
 		if s.Recoveries[i].Declares(n, incarnation) {
@@ -49,7 +48,7 @@ func (s *State) RecoveredWithout(n NodeID, incarnation string) *Recovery {
 	return nil
 }
 
-// Lost says that a registered node was declared lost, and not replaced since.
+// Lost reports whether a registered node was declared lost, and has not been replaced since.
 func (s *State) Lost(id NodeID) bool {
 	if len(s.Recoveries) == 0 {
 		return false
@@ -58,22 +57,20 @@ func (s *State) Lost(id NodeID) bool {
 	return ok && s.RecoveredWithout(id, n.Incarnation) != nil
 }
 
-// Knows says that the state has a recovery.
+// HasRecovery reports whether the state has recorded a recovery.
 func (s *State) Knows(c *Recovery) bool {
 	return slices.ContainsFunc(s.Recoveries, func(r Recovery) bool { return r.ID == c.ID })
 }
 
-// forgotten is how many numbers are left out after a recovery. The replica that is left of the placement
-// group may not know the last ones that were given out, and shard groups still have rows of those
-// collections and indexes.
+// recoveryIDGap is how many IDs are skipped after a recovery. The placement group's surviving replica may lack the
+// last ones that were assigned, and shard groups still have rows of those collections and indexes.
 const forgotten = 1000
 
-// forgottenChanges is how many changes of the catalog are left out: each collection, index, move and
-// replica makes several.
+// recoveryCatalogGap is how many catalog versions are skipped. Each collection, index, move and replica uses several.
 const forgottenChanges = 1 << 20
 
-// apply notes a recovery. Each group's configuration is the one replica by now.
-// Replicas that others still have are built anew from it.
+// apply records a recovery. By now the Raft configuration of each recovered group has only the surviving replica.
+// Replicas on other nodes are rebuilt from it.
 func (c *Recovery) apply(s *State) *Result {
 	if c.ID == "" || len(c.Lost) == 0 {
 		return refuse(api.CodeBadClusterRequest, "a recovery names itself and the nodes that are lost")
@@ -124,8 +121,8 @@ func (c *Recovery) fields(f *codec) {
 	})
 }
 
-// tellAgain has all groups hear of all indexes again. They may have heard of later changes than the state
-// has, and a group takes only a change with a larger number than that of the last one.
+// resendIndexes makes all groups apply all index definitions again. A group may have applied changes that the state
+// has lost, and it accepts only a change with a higher version than its last one.
 func (s *State) tellAgain() {
 	s.Catalog += forgottenChanges
 	for c := range s.Collections.All() {
@@ -136,7 +133,7 @@ func (s *State) tellAgain() {
 	}
 }
 
-// Info is the recovery as clients see it.
+// Info returns the recovery in the form of the client protocol.
 func (r *Recovery) Info() api.RecoveryInfo {
 	info := api.RecoveryInfo{ID: r.ID, Time: r.Time}
 	for _, g := range r.Groups {

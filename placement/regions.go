@@ -36,8 +36,8 @@ func (s *State) Electable(groups []Group, region string) []Group {
 	return groups
 }
 
-// Successors returns the nodes to which a group's leader should hand over, best first. While the preferred
-// leader is unavailable, another replica in the leader region is better than a leader outside of it.
+// Successors returns the nodes to which a group's leader should transfer its leadership, best first. While the
+// preferred leader is unavailable, another replica in the leader region is better than a leader outside of it.
 func (s *State) Successors(id GroupID, leader NodeID) []NodeID {
 	var nodes []NodeID
 	g, _ := s.Group(id) // the placement group has no preferred leader
@@ -56,7 +56,7 @@ func (s *State) Successors(id GroupID, leader NodeID) []NodeID {
 	return slices.DeleteFunc(nodes, func(n NodeID) bool { return s.ReplicaState(id, n).Joining })
 }
 
-// crowding is the cost of a replica on node n, given the group's other replicas. A shared region costs more
+// colocationCost is the cost of a replica on node n, given the group's other replicas. A shared region costs more
 // than any number of shared zones. The first replica in the leader region costs least.
 func crowding(nodes []Node, others []int, n int, leaderRegion string) int {
 	cost := 0
@@ -74,9 +74,9 @@ func crowding(nodes []Node, others []int, n int, leaderRegion string) int {
 	return cost
 }
 
-// spreadMembers picks the voters of the placement group from nodes that are ordered by ID: in as many regions
-// and zones as possible, and among equals those that vote now. Their number is odd, because a fourth voter
-// adds a vote to win and no failure to survive. It is three if only that survives the loss of a region.
+// spreadMembers picks the voters of the placement group from nodes that are ordered by ID. It spreads them over as
+// many regions and zones as possible, and prefers current voters among equals. Their number is odd, because a fourth
+// voter enlarges the quorum and tolerates no more failures. It is three if only three survive the loss of a region.
 func spreadMembers(now []NodeID, nodes []Node, leaderRegion string) []NodeID {
 	count := min(len(nodes), MaxMembers)
 	if count > 2 && count%2 == 0 {

@@ -21,7 +21,7 @@ import (
 // Closed is the Bound of a collection that accepts no request.
 const Closed Epoch = math.MaxUint64
 
-// Rename gives collections other names, all at once. Under one Request it is done once.
+// Rename renames collections atomically. It is applied at most once per Request.
 type Rename struct {
 	Request api.RequestID
 	Names   []NewName
@@ -42,8 +42,8 @@ type Renaming struct {
 	To      string // empty: the collection is dropped
 }
 
-// Clone creates an empty collection with the definition and the hash name of another. A temporary one may
-// name a Source that does not exist, and then gets only its name as the hash name. Under one Request it is done once.
+// Clone creates an empty collection with the definition and the hash name of another. A temporary one may name a
+// Source that does not exist, and then gets only its name as the hash name. It is applied at most once per Request.
 type Clone struct {
 	Request      api.RequestID
 	Name, Source string
@@ -65,7 +65,7 @@ func (c *Collection) setName(name string) {
 	}
 }
 
-// reserved rejects a change of a name that a rename is about to take or to free.
+// rejectReservedName rejects a change of a name that a rename is about to take or to free.
 func (s *State) reserved(name string) *Result {
 	for c := range s.Collections.list(listRenaming, 0) {
 		if name != "" && c.DroppedAt == 0 && (c.Name == name || c.Renaming.To == name) {
@@ -75,7 +75,7 @@ func (s *State) reserved(name string) *Result {
 	return nil
 }
 
-// available rejects a new name that is invalid, a view's, or not free yet. A live collection may have it.
+// rejectUnavailableName rejects a new name that is invalid, a view's, or not free yet. A live collection may have it.
 func (s *State) available(name string) *Result {
 	if err := CheckCollectionName(name, s.Level); err != nil {
 		return refuse(api.CodeBadCollection, "%v", err)
@@ -89,7 +89,7 @@ func (s *State) available(name string) *Result {
 	return s.reserved(name)
 }
 
-// vacant is available for a name that no collection may have.
+// rejectTakenName is rejectUnavailableName, but it also rejects the name of a live collection.
 func (s *State) vacant(name string) *Result {
 	if s.Collections.live.Has(name) {
 		return refuse(api.CodeCollectionExists, "collection %s exists (choose another name)", name)
@@ -349,7 +349,7 @@ func (v *View) Rebound(name string, at uint64) bool {
 // The end of a drop counts, because it is after every read of the collection.
 func (v *View) Replaced(name string, at uint64) bool {
 	if c, ok := v.Collection(name); ok && c.CreatedAt > at && !v.Journal.Reaches(at) {
-		return true // the journal may have forgotten a drop
+		return true // the journal may have evicted a drop
 	}
 	dropped := slices.ContainsFunc(api.ChangesAfter(v.Journal.Changes, at), func(x api.CatalogChange) bool {
 		return x.What == api.CatalogGone && x.Collection.Name == name

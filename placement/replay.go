@@ -28,11 +28,11 @@ type recentEntry struct {
 	applied, catalog uint64 // of the state before it
 	index            uint64
 	data             []byte
-	offset           int // the bytes of the entries before it, including forgotten ones
+	offset           int // the bytes of the entries before it, including evicted ones
 }
 
-// remember keeps an entry before its state is published. After a recovery every node gets the whole
-// state, because its copy may have come from entries that were lost.
+// retainEntry keeps an entry before its state is published. After a recovery every node gets the whole state, because
+// its copy may have come from entries that were lost.
 func (m *Machine) remember(before *State, index uint64, c *Command, data []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

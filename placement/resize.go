@@ -8,19 +8,19 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// SetGroups changes how many shard groups there are: new ones begin with one replica, which
-// the others are built from, and get partitions; those that are to go give theirs away first.
-// They go when nothing is left in them (ReleaseGroup). Under one Request it is done once.
+// SetGroups changes the number of shard groups. A new group starts with one replica, from which the others are built,
+// and then receives partitions. A group that is being removed first moves its partitions away, and disappears when it
+// is empty (ReleaseGroup). It is applied at most once per Request.
 type SetGroups struct {
 	Request api.RequestID
-	Epoch   Epoch       // of the map that it was planned for
-	New     []Group     // in the order of their IDs; Preferred makes the first replica
-	Gone    []GroupID   // that are to go
+	Epoch   Epoch       // of the map for which it was planned
+	New     []Group     // by ID; Preferred creates the first replica
+	Gone    []GroupID   // the groups to remove
 	Moves   []MoveOrder // partitions that change their group
 }
 
-// PlanResize plans for so many shard groups. The fewest partitions move after which the groups
-// have about as many each (ComputeMap). A new group begins on a node that is up.
+// PlanResize plans a change to the given number of shard groups. It moves the fewest partitions that leave the groups
+// about equal (ComputeMap). A new group starts on a node that is up.
 func (s *State) PlanResize(shards int, up map[NodeID]bool) (*SetGroups, error) {
 	if shards < 1 || shards > MaxShards {
 		return nil, fmt.Errorf("%d shard groups were requested; use 1 to %d", shards, MaxShards)
@@ -54,7 +54,8 @@ func (s *State) PlanResize(shards int, up map[NodeID]bool) (*SetGroups, error) {
 		if len(picked) == 0 {
 			return nil, fmt.Errorf("no node may have replicas (idb cluster status)")
 		}
-		for counts := slices.Clone(held); moveApart(nodes, counts, picked, s.LeaderRegion); { // held is the picker's
+		// moveApart gets a copy of held, which belongs to the picker.
+		for counts := slices.Clone(held); moveApart(nodes, counts, picked, s.LeaderRegion); {
 		}
 		g.Replicas = idsAt(nodes, picked)
 		groups, plan.New = append(groups, g), append(plan.New, g)
@@ -91,8 +92,8 @@ func (s *State) EvenAfterMoves() bool {
 	return err == nil && slices.Equal(planned, owners)
 }
 
-// ReleaseGroup says that nothing is left in a group that is to go. Its leader says so. Until then the
-// group keeps its audit records, with nothing to add to them, as long as others do.
+// ReleaseGroup is a leader's report that its group, which is being removed, is empty. Until then the group retains
+// its audit records for as long as other groups do.
 type ReleaseGroup struct{ Group GroupID }
 
 func (c *ReleaseGroup) apply(s *State) *Result {
@@ -104,17 +105,17 @@ func (c *ReleaseGroup) apply(s *State) *Result {
 	return &Result{}
 }
 
-// Staying are the groups that are not to go.
+// RemainingGroups returns the groups that are not being removed.
 func (s *State) Staying() []Group {
 	return slices.DeleteFunc(slices.Clone(s.Groups), func(g Group) bool { return slices.Contains(s.Ending, g.ID) })
 }
 
-// Empty says that a group has no partition, and none comes or goes.
+// Empty reports whether a group owns no partition and takes part in no move.
 func (s *State) Empty(g GroupID) bool {
 	return !slices.Contains(s.Owners, g) && !slices.ContainsFunc(s.Moves, func(m Move) bool { return m.From == g || m.To == g })
 }
 
-// lastGroup is the largest ID that a shard group ever had.
+// lastGroup returns the largest ID that a shard group has ever had.
 func (s *State) lastGroup() GroupID {
 	last := s.NextGroup
 	if n := len(s.Groups); n > 0 {
@@ -123,8 +124,8 @@ func (s *State) lastGroup() GroupID {
 	return last
 }
 
-// nextGroup is the ID of the next new group. The state may have lost the last ones with a recovery, and nodes
-// may still have replicas of those groups, with documents of then.
+// nextGroup returns the ID of the next new group. It skips IDs after a recovery, because the state may have lost the
+// last groups while nodes still have their replicas, with old documents.
 func (s *State) nextGroup() GroupID {
 	return max(s.lastGroup(), GroupID(forgotten*len(s.Recoveries))) + 1
 }
@@ -172,14 +173,14 @@ func (c *SetGroups) apply(s *State) *Result {
 		}
 		next.addMove(Move{Partition: o.Partition, From: s.Owners[o.Partition], To: o.To})
 	}
-	next.retire() // a group may go that never had a partition
+	next.retire() // a removed group may never have had a partition
 	next.Epoch++
 	next.Catalog++
 	*s = next
 	return &Result{}
 }
 
-// Takes says whether a group may be given partitions: a majority of its replicas votes.
+// AcceptsPartitions reports whether a majority of a group's replicas are voters, so that it may own partitions.
 func (s *State) Takes(id GroupID) bool {
 	g, _ := s.Group(id)
 	votes := 0
@@ -191,7 +192,7 @@ func (s *State) Takes(id GroupID) bool {
 	return 2*votes > len(g.Replicas)
 }
 
-// unused says that a group has never had a partition.
+// unused reports whether a group has never had a partition.
 func (s *State) unused(id GroupID) bool {
 	if s.Level < Level3 {
 		return s.NextGroup != 0 && !slices.Contains(s.Owners, id)
@@ -199,8 +200,8 @@ func (s *State) unused(id GroupID) bool {
 	return slices.Contains(s.Vacant, id) && !slices.Contains(s.Owners, id)
 }
 
-// losesVoters says that all replicas of a group that vote are to go. The others are built from them.
-// old is the state before.
+// losesVoters reports whether all voters of a group are to be removed. They are the source from which the other
+// replicas are built. old is the state before the command.
 func (s *State) losesVoters(old *State, id GroupID) bool {
 	now := s.ReplicasOf(id)
 	return s.Level >= Level3 && !slices.ContainsFunc(old.ReplicasOf(id), func(n NodeID) bool {
@@ -208,8 +209,8 @@ func (s *State) losesVoters(old *State, id GroupID) bool {
 	})
 }
 
-// giveUp has an unused group go that loses its majority, or whose first replica may never have begun.
-// The partitions that it was to have stay where they are.
+// abandonGroup removes an unused group that loses its quorum, or whose first replica may never have started. The
+// partitions that were moving to it stay where they are.
 func (s *State) giveUp(id GroupID) {
 	s.Moves = slices.Clone(s.Moves)
 	for i := range s.Moves {
@@ -235,13 +236,13 @@ func (s *State) giveUp(id GroupID) {
 	s.retire()
 }
 
-// retire forgets groups that are to go and hold nothing. Their nodes throw the replicas away (Reconcile).
+// retire removes the groups that are Ending and store nothing. Their nodes then discard the replicas (Reconcile).
 func (s *State) retire() {
 	for _, g := range slices.Clone(s.Vacant) {
 		if !s.Empty(g) || !slices.Contains(s.Ending, g) {
 			continue
 		}
-		// Nobody waits for a word of it.
+		// Confirm every pending change on the group's behalf, so that none waits for it.
 		for _, c := range slices.Backward(slices.Collect(s.Collections.Unsettled())) {
 			for _, x := range c.Indexes {
 				s.indexHeard(&IndexHeard{Collection: c.ID, Index: x.ID, Group: g, At: s.Catalog})

@@ -55,7 +55,7 @@ func TestResize(t *testing.T) {
 	if got := release(false); !slices.Equal(got, []GroupID{3}) {
 		t.Errorf("released are %v", got)
 	}
-	// The new group begins where somebody is there.
+	// The new group starts on a node that is up.
 	plan := w.resize(3, "n3")
 	if len(plan.New) != 1 || plan.New[0].ID != 4 || plan.New[0].Preferred != "n3" || slices.ContainsFunc(plan.Moves, func(o MoveOrder) bool { return o.To != 4 }) {
 		t.Errorf("the plan is %+v", plan)

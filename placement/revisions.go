@@ -14,9 +14,9 @@ const (
 	maxRevisionBytes = 512 << 10
 )
 
-// History has the earlier states of options, indexes, policies, views, audit flags, settings, users, roles and providers
-// (api.Revision), from Level4 on. Backups store it, so that a point-in-time restore finds the
-// catalog of its moment.
+// History has the earlier states of options, indexes, policies, views, audit flags, settings, users, roles and
+// providers (api.Revision), from Level4 on. Backups store it, so that a point-in-time restore finds the catalog as of
+// its target time.
 type History struct {
 	forgotten uint64 // the latest time of a revision that was evicted
 	list      []revision

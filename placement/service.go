@@ -17,22 +17,21 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Log is the replicated log of the placement group on a member. The Machine
-// given with it to StartMember is applied to by this log and by nothing else.
+// Log is the replicated log of the placement group on a member. Only this log may apply entries to the Machine that
+// is passed to StartMember with it.
 type Log interface {
-	// Propose appends data, waits until the local machine has applied it and
-	// answers what Machine.Apply answered (a *Result). After an error the
-	// entry may still be applied, unless it is an *api.Error: that is a refusal.
+	// Propose appends data, waits until the local state machine has applied it, and returns the *Result of
+	// Machine.Apply. An *api.Error is a definite rejection. After any other error the entry may still be applied.
 	Propose(ctx context.Context, data []byte) (any, error)
-	// ReadIndex returns when the local machine has applied everything that was
-	// committed before the call. It fails on a replica that does not lead.
+	// ReadIndex returns when the local state machine has applied everything that was committed before the call. It
+	// fails on a follower.
 	ReadIndex(ctx context.Context) error
-	// Leader is the leader as far as this replica knows.
+	// Leader returns the leader as far as this replica knows.
 	Leader() (node NodeID, term uint64, known bool)
 }
 
-// Peers carries requests to other nodes. A refusal is an *api.Error; a request
-// without an answer an *api.ConnError; with any other error it was not sent.
+// Peers sends requests to other nodes. A rejection is an *api.Error, and a request without a response is an
+// *api.ConnError. Any other error means that the request was not sent.
 type Peers interface {
 	Call(ctx context.Context, node NodeID, kind api.Kind, body []byte) ([]byte, error)
 }
@@ -41,7 +40,7 @@ type Peers interface {
 type Options struct {
 	Self   NodeID
 	Peers  Peers
-	Heard  func() []NodeID // nodes that have introduced themselves; nil: none
+	Heard  func() []NodeID // nodes that have connected to this one; nil: none
 	Logger hclog.Logger    // nil: none
 
 	// FS and Path are where the last known state is cached; an empty path
@@ -49,26 +48,28 @@ type Options struct {
 	// reached a member.
 	FS   vfs.FS
 	Path string
-	// Cluster is the ID of the cluster whose state that must be; another's is
-	// ignored. Empty: any.
+	// Cluster is the ID of the cluster that the cached state must belong to. A state of another cluster is ignored.
+	// Empty accepts any.
 	Cluster string
 
-	// Observe is told the time of the catalog's last change before this node sees it. So a clock that
-	// is moved there gives documents of a new collection later times than its creation has. Nil: nobody.
+	// Observe is called with the timestamp of the catalog's last change, before this node publishes the change. The
+	// node advances its clock to it, so that the documents of a new collection get later timestamps than its
+	// creation. It may be nil.
 	Observe func(time uint64)
-	// Now reads that clock, so that the leader can keep changes from being dated in the future. Nil: it does not.
+	// Now reads that clock, so that the leader can avoid timestamps in the future (journalturn.go). Nil disables
+	// that.
 	Now func() hlc.Timestamp
 
-	// WatchLeader has a member poll the leader too, for a Log whose followers learn of commits late.
+	// WatchLeader makes a member also poll the leader, for a Log whose followers learn of commits late.
 	WatchLeader bool
 
 	// RoundTrip extends AttemptTimeout between distant nodes.
 	RoundTrip RoundTrip
 
-	// AttemptTimeout bounds one try at one member. Too short gives up on a
-	// slow disk's fsync; too long waits on a dead node. Zero means 2s.
+	// AttemptTimeout bounds one attempt at one member. Too short gives up on a slow disk's fsync; too long waits on a
+	// dead node. Zero means 2s.
 	AttemptTimeout time.Duration
-	// PollTimeout is how long a question for news is held. Zero means 10s.
+	// PollTimeout is how long a member holds a long poll. Zero means 10s.
 	PollTimeout time.Duration
 }
 
@@ -84,11 +85,24 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Service shows a node the state of the placement group and lets it change it,
-// whether the node is a member of the group or not.
+// Service lets a node read and change the state of the placement group, whether or not it is a member.
 //
-// Invariant: the published view never goes back; what a successful Propose or
-// Refresh of this node saw is in it before the call returns.
+// Every request needs the placement map and the catalog, and cannot afford a round trip to the leader. So each node
+// serves them from a local View, which may be stale, and confirms that with the leader only when it matters:
+//  1. A member publishes the states that its replica applies. Other nodes long-poll the members, and receive log
+//     entries (replay.go) or a whole state (download.go). A cache file provides the view at startup (cache.go).
+//  2. View returns the published state without waiting. Shard groups reject a request that was routed by a stale
+//     view.
+//  3. Refresh is a linearizable read: the leader confirms its leadership (ReadIndex) and returns what this node
+//     lacks. Lookup calls it before reporting that a collection does not exist.
+//  4. Propose forwards a command to the leader and retries it. It then waits until the local view has the result.
+//
+// Invariants:
+//   - The published view never goes back, and never switches to another cluster.
+//   - What a successful Refresh saw is in the view before the call returns. So is the effect of a successful Propose,
+//     unless its context ends first.
+//   - Refresh never joins a read that began before the call, so it reflects every change that was committed by then.
+//   - Options.Observe gets the timestamp of a catalog change before the view with that change is published.
 type Service struct {
 	opts Options
 
@@ -98,13 +112,13 @@ type Service struct {
 	mu      sync.Mutex
 	changed chan struct{} // guarded by mu; closed at the next publication
 	log     Log           // guarded by mu; nil until this node is a member
-	members []NodeID      // guarded by mu; whom to ask while the view knows none
-	leader  NodeID        // guarded by mu; who answered last as leader
-	ended   chan struct{} // guarded by mu; closed when log is forgotten
+	members []NodeID      // guarded by mu; polled while the view has no members
+	leader  NodeID        // guarded by mu; the last node that responded as leader
+	ended   chan struct{} // guarded by mu; closed by StopMember
 
 	following bool // guarded by mu; the follow loop was started
 
-	reached bool // guarded by mu; the last member that a follower asked has answered
+	reached bool // guarded by mu; the last poll of followLoop got a response
 	closed  bool // guarded by mu
 
 	refresh       refreshGate
@@ -120,8 +134,8 @@ type Service struct {
 	bg   sync.WaitGroup
 }
 
-// NewService makes a service that shows the cached state, if there is one. It
-// follows nothing until StartMember or StartFollower.
+// NewService returns a service that publishes the cached state, if there is one. It receives no updates until
+// StartMember or StartFollower.
 func NewService(o Options) *Service {
 	o = o.withDefaults()
 	ctx, stop := context.WithCancel(context.Background())
@@ -136,7 +150,7 @@ func NewService(o Options) *Service {
 		switch {
 		case err == nil && state != nil:
 			s.view.Store(NewView(state))
-		case err != nil: // only a cache
+		case err != nil: // the file is only a cache
 			o.Logger.Warn("placement cache ignored", "path", o.Path, "error", err)
 		}
 	}
@@ -145,9 +159,8 @@ func NewService(o Options) *Service {
 	return s
 }
 
-// StartMember makes this node's replica the source of the state. While that lacks
-// what others know, or hears of no leader, the node asks other members too: it may
-// be new in the group, or not be in it any more.
+// StartMember makes this node's replica the source of the state. While the replica is behind the view or knows no
+// leader, the node also polls other members, because it may be new in the group or may have been removed.
 func (s *Service) StartMember(log Log, machine *Machine) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,8 +178,8 @@ func (s *Service) StartMember(log Log, machine *Machine) {
 	s.followLocked()
 }
 
-// StopMember forgets this node's replica: it has left the placement group. The
-// node follows the members from here on.
+// StopMember detaches this node's replica after it has left the placement group. From then on the node polls the
+// members.
 func (s *Service) StopMember() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -178,8 +191,8 @@ func (s *Service) StopMember() {
 	s.machine.Store(nil)
 }
 
-// StartFollower makes the members of the placement group the source; members
-// tells who they are until the state itself does.
+// StartFollower makes the members of the placement group the source of the state. members is used until the state
+// itself names them.
 func (s *Service) StartFollower(members []NodeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -199,7 +212,7 @@ func (s *Service) followLocked() {
 	go s.followLoop()
 }
 
-// served says that this node's own replica tells it everything.
+// isServedLocally reports whether this node's own replica is up to date with the view and knows a leader.
 func (s *Service) served() bool {
 	log, m := s.member()
 	if log == nil || m.View().Applied < s.view.Load().Applied {
@@ -209,10 +222,10 @@ func (s *Service) served() bool {
 	return known && leader != ""
 }
 
-// lookAgain is how often a member looks whether its replica still serves it.
+// replicaCheckInterval is how often a member checks isServedLocally.
 const lookAgain = time.Second
 
-// Close stops following and waits for it. The Log is not closed.
+// Close stops the service's goroutines and waits for them. It does not close the Log.
 func (s *Service) Close() {
 	s.mu.Lock()
 	s.closed = true
@@ -222,8 +235,8 @@ func (s *Service) Close() {
 	s.bg.Wait()
 }
 
-// View is the latest state this node knows, on a member what its replica has
-// applied. It never waits for anybody and is never nil.
+// View returns the latest state that this node knows, which on a member includes all that its replica has applied. It
+// never waits for another node and never returns nil.
 func (s *Service) View() *View {
 	v := s.view.Load()
 	if m := s.machine.Load(); m != nil && m.View().Applied > v.Applied {
@@ -233,8 +246,8 @@ func (s *Service) View() *View {
 	return v
 }
 
-// Changed is closed when a newer view is published. Take the channel first,
-// then the view, then wait.
+// Changed returns a channel that is closed when a newer view is published. Call it before View, or a change can be
+// missed.
 func (s *Service) Changed() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -262,8 +275,8 @@ func (s *Service) WaitFor(ctx context.Context, ok func(*View) bool) (*View, erro
 
 var errClosed = &api.Error{Code: api.CodeShuttingDown, Message: "this node is shutting down (use another node)"}
 
-// Lookup finds a live collection by name. If this node knows none, it first
-// makes sure that it has not missed a creation.
+// Lookup returns the live collection with a name. If the view has none, Lookup refreshes it first, so that it cannot
+// miss a creation.
 func (s *Service) Lookup(ctx context.Context, name string) (*View, *Collection, error) {
 	v := s.View()
 	if c, ok := v.Collection(name); ok {
@@ -282,9 +295,8 @@ func (s *Service) Lookup(ctx context.Context, name string) (*View, *Collection, 
 	return v, nil, lookupFailed(v, name)
 }
 
-// LookupNumber finds the live collection of that name and number. If this node
-// does not know it, it first makes sure that it has not missed a creation.
-// The collection accepts writes: it is not Unconfirmed.
+// LookupNumber returns the live collection with a name and an ID. If the view does not have it, LookupNumber
+// refreshes the view first. The returned collection accepts writes: it is not AuditOf.Unconfirmed.
 func (s *Service) LookupNumber(ctx context.Context, name string, number CollectionID) (*View, *Collection, error) {
 	v, c, err := s.lookupNumber(ctx, name, number)
 	if err == nil && c.Audit.Unconfirmed {
@@ -304,7 +316,7 @@ func (s *Service) lookupNumber(ctx context.Context, name string, number Collecti
 		return v, nil, err
 	case c.ID == number:
 		return v, c, nil
-	case c.ID < number, v.Level >= Level4: // this node may have missed that it was made anew, or a rename
+	case c.ID < number, v.Level >= Level4: // the view may lack a new creation, or a rename
 		if v, err = s.Refresh(ctx); err != nil {
 			return v, nil, err
 		}
@@ -320,8 +332,7 @@ func (s *Service) lookupNumber(ctx context.Context, name string, number Collecti
 		"collection %s number %d was dropped or renamed; the name is number %d now (look it up again)", name, number, c.ID)}
 }
 
-// NotFound words the absence of a collection, with the name that was probably
-// meant.
+// NotFound returns the error for a missing collection. It suggests the name that was probably meant.
 func NotFound(v *View, name string) *api.Error {
 	e := &api.Error{Code: api.CodeCollectionNotFound, Message: fmt.Sprintf("collection %s does not exist", name)}
 	if v.ViewNamed(name) != nil {
@@ -332,8 +343,8 @@ func NotFound(v *View, name string) *api.Error {
 	return e
 }
 
-// lookupFailed is NotFound for a read or a write. Callers that take a missing collection for an empty one can
-// tell that the name is a view's.
+// lookupFailed is NotFound for a read or a write. It marks the name of a view, for callers that treat a missing
+// collection as an empty one.
 func lookupFailed(v *View, name string) *api.Error {
 	e := NotFound(v, name)
 	if v.ViewNamed(name) != nil {
@@ -350,8 +361,7 @@ func IsView(name string) string {
 	return name + " is a view, not a collection (only queries and pipelines can read it, and nothing can write to it)"
 }
 
-// Register tells the cluster this node's present addresses, if it does not
-// know them.
+// Register records this node's current addresses in the state, unless they are there already.
 func (s *Service) Register(ctx context.Context, n Node) error {
 	if known, ok := s.View().Node(n.ID); ok && known == n {
 		return nil
@@ -363,7 +373,7 @@ func (s *Service) Register(ctx context.Context, n Node) error {
 	return r.Err()
 }
 
-// publish shows a state if it is newer than the one shown.
+// publish makes v the current view if it is newer and of the same cluster.
 func (s *Service) publish(v *View) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -378,15 +388,14 @@ func (s *Service) publish(v *View) {
 	s.changed = make(chan struct{})
 }
 
-// member is the local replica, nil where there is none.
+// member returns the local replica, or nil if this node is not a member.
 func (s *Service) member() (Log, *Machine) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.log, s.machine.Load()
 }
 
-// serving is the local machine, and a channel that is closed when this node leaves
-// the placement group.
+// serving returns the local state machine, and a channel that is closed when this node leaves the placement group.
 func (s *Service) serving() (*Machine, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -408,8 +417,8 @@ func (s *Service) memberLoop(m *Machine, ended <-chan struct{}) {
 	}
 }
 
-// watchLeader polls the leader for changes. Raft tells a follower of a commit only with the next entry, or after
-// a timeout, and every step of a catalog change would wait for that.
+// watchLeader polls the leader for changes. Raft informs a follower of a commit only with the next entry or after a
+// timeout, and every step of a catalog change would wait for that.
 func (s *Service) watchLeader(log Log, ended <-chan struct{}) {
 	look := time.NewTicker(lookAgain)
 	defer look.Stop()
@@ -435,12 +444,12 @@ func (s *Service) watchLeader(log Log, ended <-chan struct{}) {
 	}
 }
 
-// followLoop asks the members in turn for anything newer. If none of them answers, it
-// asks all nodes: the members may have changed while this node was away.
+// followLoop polls the members in turn for a newer state. If none of them responds, it polls all nodes, because the
+// members may have changed while this node was down.
 func (s *Service) followLoop() {
 	defer s.bg.Done()
 	delay := retryDelay{}
-	silent := 0 // questions since the last answer
+	silent := 0 // polls since the last response
 	look := time.NewTicker(lookAgain)
 	defer look.Stop()
 	for turn := 0; s.ctx.Err() == nil; turn++ {
@@ -472,7 +481,7 @@ func (s *Service) followLoop() {
 		s.reached = answered
 		s.mu.Unlock()
 		if news {
-			turn-- // stay with who has news; one without may be cut off
+			turn-- // poll it again; a member without updates may be partitioned away
 		}
 		if answered {
 			silent = 0
@@ -484,8 +493,7 @@ func (s *Service) followLoop() {
 	}
 }
 
-// everybody is who could know more than this node when no member answers: all nodes of
-// its view, and those that joined after it.
+// allNodes returns the nodes to poll when no member responds: those in the view, and those that have joined since.
 func (s *Service) everybody() []NodeID {
 	nodes := s.View().nodeIDs()
 	if s.opts.Heard != nil {
@@ -495,7 +503,7 @@ func (s *Service) everybody() []NodeID {
 	return slices.Compact(nodes)
 }
 
-// others are the nodes of a list without this one.
+// others returns the nodes of a list without this one.
 func (s *Service) others(nodes []NodeID) []NodeID {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n NodeID) bool { return n == s.opts.Self })
 }
@@ -507,7 +515,7 @@ func lastByte(id NodeID) byte {
 	return id[len(id)-1]
 }
 
-// poll asks one member for news and says whether it answered, and had any.
+// poll sends one long poll to a node. It reports whether the node responded, and whether it had a newer state.
 func (s *Service) poll(node NodeID) (answered, news bool) {
 	ctx, cancel := context.WithTimeout(s.ctx, s.opts.PollTimeout+s.opts.AttemptTimeout)
 	defer cancel()
@@ -524,8 +532,8 @@ func (s *Service) poll(node NodeID) (answered, news bool) {
 	return true, v != nil
 }
 
-// InTouch says whether this node follows what the placement group decides: as a
-// member it knows the leader, else the last member that it asked has answered.
+// Connected reports whether this node receives the placement group's updates. A member does if it knows the leader.
+// Any other node does if its last poll got a response.
 func (s *Service) InTouch() bool {
 	s.mu.Lock()
 	log, reached := s.log, s.reached
@@ -537,8 +545,8 @@ func (s *Service) InTouch() bool {
 	return known && leader != ""
 }
 
-// Members are the nodes to ask for the state (State.Serving) or, before there is
-// one, those that StartFollower was told.
+// Members returns the nodes to poll for the state (State.Serving). Before there is a state, it returns those that
+// were passed to StartFollower.
 func (s *Service) Members() []NodeID {
 	if v := s.View(); len(v.Members) > 0 {
 		return v.Serving()
@@ -548,12 +556,12 @@ func (s *Service) Members() []NodeID {
 	return s.members
 }
 
-// retryDelay waits a little, then longer, up to half a second.
+// retryDelay is an exponential backoff from 10 ms to 500 ms.
 type retryDelay struct{ next time.Duration }
 
 func (d *retryDelay) reset() { d.next = 0 }
 
-// wait answers false when the context ended.
+// wait sleeps for the next delay. It returns false if the context ended.
 func (d *retryDelay) wait(ctx context.Context) bool {
 	d.next = min(max(2*d.next, 10*time.Millisecond), 500*time.Millisecond)
 	t := time.NewTimer(d.next)

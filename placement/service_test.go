@@ -29,7 +29,7 @@ type testNet struct {
 	leader   NodeID
 	index    uint64
 	down     map[NodeID]bool
-	lost     int // proposals that are applied without an answer
+	lost     int // proposals that are applied without a response
 	refused  int // proposals that the leader does not take
 	behind   map[NodeID][][]byte
 	proposed int
@@ -285,8 +285,8 @@ func TestFollowsCutOffMember(t *testing.T) {
 	}
 }
 
-// The leader moves, dies and comes back; a lost answer is not a lost change,
-// and a drop whose answer was lost is done, not "not found".
+// The leader moves, crashes and returns. A lost response does not lose the change, and the retry of a drop succeeds
+// instead of returning "not found".
 func TestServiceFindsLeader(t *testing.T) {
 	n := newTestNet(t, 3, 1)
 	lead := func(id NodeID) {
@@ -317,7 +317,7 @@ func TestServiceFindsLeader(t *testing.T) {
 	n.mu.Lock()
 	n.lost = 1
 	n.mu.Unlock()
-	// The last confirmation: applied, answer lost, applied again.
+	// The last confirmation is applied, its response is lost, and it is applied again.
 	if r := n.propose("n4", Command{FinishDrop: &FinishDrop{Collection: 1, Group: 2}}); r.Err() != nil {
 		t.Error(r.Err())
 	}
@@ -332,8 +332,8 @@ func TestServiceFindsLeader(t *testing.T) {
 	}
 }
 
-// An attempt that was held up on its way to the leader comes after the request
-// was answered through another node, and after others have used the name since.
+// A delayed attempt reaches the leader after the request has finished through another node, and after other requests
+// have used the name.
 func TestServiceLateAttempt(t *testing.T) {
 	n := newTestNet(t, 3, 1)
 	late := func(c Command) *Result {
@@ -387,7 +387,7 @@ func TestServiceLateAttempt(t *testing.T) {
 		t.Errorf("a late drop has taken what was made anew: %v", names())
 	}
 
-	// A refusal is as final as an effect.
+	// A rejection is as final as a success.
 	nothing := fresh(Command{DropCollection: &DropCollection{Name: "c"}})
 	if r := n.propose("n4", nothing); r.Code != api.CodeCollectionNotFound {
 		t.Errorf("%+v", r)
@@ -405,8 +405,8 @@ func TestServiceLateAttempt(t *testing.T) {
 	}
 }
 
-// "Not yet" is of the attempt that met it: one that was never answered may come
-// when the name is free again.
+// CodeUnavailable holds only for the attempt that got it. An attempt without a response may arrive when the name is
+// free again.
 func TestServiceNotYetIsUnknown(t *testing.T) {
 	n := newTestNet(t, 3, 1)
 	n.propose("n1", Command{CreateCollection: &CreateCollection{Name: "a"}})
@@ -451,7 +451,7 @@ func TestServiceKnowsRefusals(t *testing.T) {
 	}
 }
 
-// Without a majority the answer says whether something may have happened.
+// Without a quorum, the error shows whether the command may have been applied.
 func TestServiceGivesUp(t *testing.T) {
 	n := newTestNet(t, 3, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Millisecond)
@@ -480,8 +480,7 @@ func TestServiceGivesUp(t *testing.T) {
 	}
 }
 
-// A collection that this node has not heard of is looked for at the leader
-// before it is said not to exist.
+// A collection that is not in this node's view is looked up at the leader before it is reported as missing.
 func TestLookup(t *testing.T) {
 	n := newTestNet(t, 3, 1)
 	n.mu.Lock()

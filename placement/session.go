@@ -5,26 +5,26 @@ import (
 	"slices"
 )
 
-// A browser's session is a signed cookie, which every node takes. So that a copy of the cookie ends
-// with the session, the state has those that people have ended, until they would have ended anyway.
+// A browser session is a signed cookie, which every node accepts. A logout must also invalidate copies of the cookie,
+// so the state lists the ended sessions until they would have expired.
 
-// EndedSession is a session of a browser that its user has ended.
+// EndedSession is a browser session that its user has ended.
 type EndedSession struct {
 	User  string
-	ID    string // random; empty: all sessions of the user that last until Until at most
+	ID    string // random; empty: all sessions of the user that expire by Until
 	Until uint64 // Unix seconds
 }
 
-// EndSession ends a session. Now is the time of day, in Unix seconds.
+// EndSession ends a session. Now is the wall clock time, in Unix seconds.
 type EndSession struct {
 	EndedSession
 	Now uint64
 }
 
-// maxEndedSessions bounds those of one user. If there are more, all of the user's sessions end.
+// maxEndedSessions bounds the ended sessions of one user. Beyond it, all of the user's sessions end.
 const maxEndedSessions = 64
 
-// SessionEnded says that somebody has ended a session.
+// SessionEnded reports whether a session was ended.
 func (s *State) SessionEnded(x EndedSession) bool {
 	return slices.ContainsFunc(s.Ended, func(e EndedSession) bool {
 		return e.User == x.User && (e.ID == x.ID || e.ID == "" && x.Until <= e.Until)

@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// TestEndedSessions: a session that was ended stays so until its time is over, and nobody can fill the
-// state with them.
+// TestEndedSessions: an ended session stays ended until it expires, and no user can fill the state with them.
 func TestEndedSessions(t *testing.T) {
 	s := emptyState()
 	s.ClusterID = "c"

@@ -7,8 +7,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// SetSettings replaces the settings; a retention of zero keeps the present one.
-// Under one Request it is done once.
+// SetSettings replaces the settings. A retention of zero keeps the current one. It is applied at most once per
+// Request.
 type SetSettings struct {
 	Request  api.RequestID
 	Settings api.Settings
@@ -70,9 +70,8 @@ func (s *State) setSettings(c *SetSettings) *Result {
 	return &Result{}
 }
 
-// SetLeaders changes where the leaders of shard groups should be. Preferred is
-// planned by the proposer (PlanLeaders), for every group in the order of their
-// IDs. Under one Request it is done once.
+// SetLeaders changes the leader policy and the preferred leaders. The proposer plans Preferred (PlanLeaders), for
+// every group in the order of their IDs. It is applied at most once per Request.
 type SetLeaders struct {
 	Request   api.RequestID
 	Leaders   api.Leaders
@@ -84,8 +83,8 @@ func (c *SetLeaders) apply(s *State) *Result {
 	if c.Leaders == api.LeadersAuto && s.Level < Level2 {
 		return refuse(api.CodeUnavailable, "leaders cannot follow the load while some nodes run an older version (upgrade them, then retry)")
 	}
-	// The groups may have changed since the proposer planned. That is no answer
-	// to the request: it is to be planned again.
+	// The groups may have changed since the plan was made. That rejection is not stored, so the proposer can plan
+	// again.
 	again := len(c.Preferred) != len(s.Groups)
 	for i := 0; i < len(s.Groups) && !again; i++ {
 		again = !s.Groups[i].Has(c.Preferred[i])

@@ -8,20 +8,20 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// The plans of this file run at the proposer, on the state that it knows. Apply
-// refuses a plan that was made for another state.
+// The plans in this file are computed at the proposer, from its view. Apply rejects a plan that was made at another
+// epoch.
 
-// Usable are the nodes that may have replicas.
+// Usable returns the nodes that may have replicas: those that are neither drained nor lost.
 func (s *State) Usable() []Node {
 	return slices.DeleteFunc(slices.Clone(s.Nodes), func(n Node) bool { return slices.Contains(s.Drained, n.ID) || s.Lost(n.ID) })
 }
 
-// arrangement is the state as it is, for a plan to change.
+// arrangement returns an Arrange that changes nothing, for a plan to modify.
 func (s *State) arrangement() *Arrange {
 	return &Arrange{Epoch: s.Epoch, Groups: slices.Clone(s.Groups), Members: s.Members, Drained: s.Drained, Removed: s.Removed}
 }
 
-// PlanRebuild has a node build its replicas of some groups anew.
+// PlanRebuild plans the rebuild of a node's replicas of some groups.
 func (s *State) PlanRebuild(n NodeID, groups []GroupID) *Arrange {
 	plan := s.arrangement()
 	for _, g := range groups {
@@ -30,11 +30,10 @@ func (s *State) PlanRebuild(n NodeID, groups []GroupID) *Arrange {
 	return plan
 }
 
-// PlanReplace gives the replicas of a node to a node that waits. If that is the
-// same node with an empty disk, it builds its replicas anew; else the old one
-// leaves the cluster.
+// PlanReplace gives the replicas of a node to a waiting node. If that is the same node with an empty disk, it
+// rebuilds its replicas. Otherwise the old node leaves the cluster.
 func (s *State) PlanReplace(old NodeID, with Node) *Arrange {
-	if with.ID != old && with.Region != s.RegionOf(old) { // the same replicas could crowd that region
+	if with.ID != old && with.Region != s.RegionOf(old) { // a plain swap could put too many replicas there
 		if plan, err := s.PlanSpread([]Node{with}, insert(s.Drained, old), insert(s.Removed, old)); err == nil {
 			return plan
 		}
@@ -62,7 +61,7 @@ func (s *State) PlanReplace(old NodeID, with Node) *Arrange {
 	return plan
 }
 
-// leave has a node give up its replicas and then leave.
+// leave drains a node, and then removes it from the cluster.
 func (c *Arrange) leave(n NodeID) {
 	c.Drained = insert(c.Drained, n)
 	c.Removed = insert(c.Removed, n)
@@ -76,7 +75,7 @@ func insert(ids []NodeID, n NodeID) []NodeID {
 	return slices.Insert(slices.Clone(ids), i, n)
 }
 
-// lead plans the preferred leaders.
+// planLeaders plans the preferred leaders.
 func (c *Arrange) lead(s *State) {
 	admitted := State{Nodes: sortedNodes(slices.Concat(c.Admit, s.Nodes))}
 	for i, n := range PlanLeaders(admitted.Electable(c.Groups, s.LeaderRegion), s.Leaders) {
@@ -84,10 +83,9 @@ func (c *Arrange) lead(s *State) {
 	}
 }
 
-// PlanSpread admits nodes, takes others out of service, and spreads the replicas
-// over those that are left. Every group gets as many replicas as before, and more
-// if it had one on every node, up to three. drain is the whole list of drained
-// nodes; remove are those among them that leave. Lost nodes leave too.
+// PlanSpread admits nodes, drains others, and spreads the replicas over the remaining ones. Every group keeps its
+// number of replicas if there are enough nodes. A group that had one on every node gets more, up to three. drain is
+// the complete list of drained nodes, and remove lists those of them that leave the cluster. Lost nodes leave too.
 func (s *State) PlanSpread(admit []Node, drain, remove []NodeID) (*Arrange, error) {
 	for _, n := range s.Nodes {
 		if s.Lost(n.ID) {
@@ -134,8 +132,8 @@ func (s *State) PlanSpread(admit []Node, drain, remove []NodeID) (*Arrange, erro
 	return plan, nil
 }
 
-// wantedReplicas is how many replicas a group gets that has some now: as many,
-// or one on every node, up to three, if it had that.
+// wantedReplicas returns a group's number of replicas when the number of nodes changes from before to after. A group
+// that had one on every node grows with the cluster, up to three.
 func wantedReplicas(has, before, after int) int {
 	if has >= min(before, 3) {
 		has = max(has, min(after, 3))

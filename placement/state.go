@@ -20,15 +20,15 @@ const (
 	MaxMembers    = 5      // voters of the placement group
 	MaxReplicas   = 9
 
-	// maxCollectionID and maxIndexID leave numbers to what belongs to collections and
-	// indexes (package fsm/unique).
+	// maxCollectionID and maxIndexID reserve the higher IDs for the unique values of collections and indexes (package
+	// fsm/unique).
 	maxCollectionID = 1<<30 - 1
 	maxIndexID      = 1<<30 - 1
 )
 
 const (
-	// maxStateBytes bounds what has to fit into one frame (State.sharedSize). A fifth of the frame
-	// is left for the rest: nodes, the map, the journal, and groups that are to hear of a drop.
+	// maxStateBytes bounds State.sharedSize, which must fit into one frame. A fifth of the frame is left for the
+	// nodes, the map, the journal, and the groups that have not confirmed a drop.
 	maxStateBytes = 16 << 20
 	// maxDefinitionBytes bounds State.definitionsSize, because every node has the state in memory.
 	maxDefinitionBytes = 64 << 20
@@ -52,9 +52,8 @@ func (s *State) definitionsSize() int {
 // sharedSize is the rest of size. It includes the list of collections and that of users, which are one message each.
 func (s *State) sharedSize() int { return s.size() - s.definitionsSize() }
 
-// size is about how many bytes encodeState needs for collections, indexes, users and roles, and
-// rather more. It takes a fraction of the time. Replicas refuse commands by it, so it may only
-// change with a cluster level.
+// size returns a cheap overestimate of the bytes that encodeState needs for collections, indexes, users and roles.
+// Replicas reject commands based on it, so the formula may change only with a cluster level.
 func (s *State) size() int {
 	n := s.Collections.bytes - s.Collections.retainedBytes
 	for i := range s.Views {
@@ -119,7 +118,7 @@ func (c *Collection) definitionsSize() int {
 	return n
 }
 
-// DefaultRetentionSeconds is how long superseded versions are kept at first.
+// DefaultRetentionSeconds is how long a new cluster retains superseded versions.
 const DefaultRetentionSeconds = 3600
 
 // Node is a registered node.
@@ -130,15 +129,15 @@ type Node struct {
 	HTTPAddr   string
 	Region     string
 	Zone       string
-	// Incarnation names the data directory: a node that was wiped and started
-	// again under its old ID has forgotten its votes and is somebody else.
+	// Incarnation identifies the data directory. A node that was wiped and restarted under its old ID has lost its
+	// Raft votes, so it counts as a different node.
 	Incarnation string
 	// Level is the newest cluster level that the node's build reads; zero is
 	// Level1.
 	Level Level
 }
 
-// Info is the node as clients see it.
+// Info returns the node in the form of the client protocol.
 func (n Node) Info() api.NodeInfo {
 	return api.NodeInfo{
 		ID: string(n.ID), ClientAddr: n.ClientAddr, PeerAddr: n.PeerAddr, HTTPAddr: n.HTTPAddr,
@@ -146,7 +145,7 @@ func (n Node) Info() api.NodeInfo {
 	}
 }
 
-// NodeFromInfo is the reverse of Info.
+// NodeFromInfo is the inverse of Node.Info.
 func NodeFromInfo(i api.NodeInfo) Node {
 	return Node{
 		ID: NodeID(i.ID), ClientAddr: i.ClientAddr, PeerAddr: i.PeerAddr, HTTPAddr: i.HTTPAddr,
@@ -154,46 +153,46 @@ func NodeFromInfo(i api.NodeInfo) Node {
 	}
 }
 
-// Group is a shard group: who holds it, and who should lead it when all is well.
+// Group is a shard group, with the nodes that hold its replicas and its preferred leader.
 type Group struct {
 	ID        GroupID
 	Replicas  []NodeID
 	Preferred NodeID
 }
 
-// Has says whether the node holds a replica.
+// Has reports whether the node holds a replica.
 func (g Group) Has(n NodeID) bool { return slices.Contains(g.Replicas, n) }
 
-// Collection is one incarnation of a collection.
+// Collection is the descriptor of one incarnation of a collection. descriptor.go explains how it changes.
 type Collection struct {
 	ID        CollectionID
 	Name      string
 	Options   api.CollectionOptions
 	CreatedAt uint64 // hlc timestamp, assigned by the proposer
-	// Pending are the groups that have not yet confirmed the drop, ascending.
-	// A collection with none is live; a dropped one is forgotten with its last.
+	// Pending lists the groups that have not yet confirmed the drop, ascending. It is empty for a live collection.
+	// The last confirmation removes the descriptor.
 	Pending []GroupID
 
 	Indexes   []Index // by ID; see indexes.go
-	IndexesAt uint64  // Catalog at the last change that groups are to learn of; 0: there was none
+	IndexesAt uint64  // State.Catalog at the last change that groups must apply; 0: none
 	Audit     AuditOf // see audit.go and auditall.go
 
 	Policies      []api.Policy // by kind; see policies.go
 	PolicyHistory []api.Policy // their earlier versions and removals, oldest first
 	// references are derived from the policies when the descriptor is stored; see references.go.
 	references []reference.Reference
-	// Replica says that only links may write. It is derived from State.Links when the descriptor is stored.
+	// Replica is set if only links may write. It is derived from State.Links when the descriptor is stored.
 	Replica bool
-	// Hooked says that plugins have write hooks on its name. It is derived from State.Plugins in the same way.
+	// Hooked is set if plugins have write hooks on its name. It is derived from State.Plugins in the same way.
 	Hooked bool
 
 	Unbuilt []api.IndexInfo // definitions that no index serves, oldest first
 	Version uint64          // counts changes; see descriptor.go
-	Epoch   Epoch           // groups reject writes that were routed by an older one
+	Epoch   Epoch           // groups reject writes that were routed at an older epoch
 	Unheard []GroupID       // groups that have not confirmed the last fenced change, ascending
 
 	HashName  string    // see Hash; empty: Name
-	Bound     Epoch     // groups reject reads and writes that were routed by an older one; see rename.go
+	Bound     Epoch     // groups also reject reads that were routed at an epoch below it; see rename.go
 	NamedAt   uint64    // when a rename or an undrop gave it Name; 0: at its creation
 	DroppedAt uint64    // when it was dropped and retained; see undrop.go
 	Renaming  *Renaming // nil: no rename or drop waits for the groups
@@ -202,10 +201,10 @@ type Collection struct {
 	Payer string // the user against whose quotas it counts; empty: none. See quotas.go.
 }
 
-// Dropping says that the collection was dropped: it is retained, or some group has not removed it yet.
+// Dropping reports whether the collection was dropped: it is retained, or some group has not removed it yet.
 func (c Collection) Dropping() bool { return len(c.Pending) > 0 || c.DroppedAt != 0 }
 
-// Info is the collection as clients see it.
+// Info returns the collection in the form of the client protocol.
 func (c Collection) Info() api.CollectionInfo {
 	return api.CollectionInfo{
 		ID: uint32(c.ID), Name: c.Name, Options: c.Options, CreatedAt: c.CreatedAt, Dropping: c.Dropping(),
@@ -214,28 +213,29 @@ func (c Collection) Info() api.CollectionInfo {
 	}
 }
 
-// InfoForWriters is Info with what a transaction has to know.
+// InfoForWriters is Info plus the properties that a transaction needs.
 func (c *Collection) InfoForWriters() api.CollectionInfo {
 	info := c.Info()
 	info.Derives = c.Policy(api.PolicyExpansion) != nil
 	return info
 }
 
-// State is one version of everything the placement group knows.
+// State is one immutable version of the placement group's state. Machine describes how it is versioned.
 //
-// Invariants: a published State is never changed; Nodes and Groups
-// are ordered by ID; the IDs of groups may have gaps; every owner in Owners is a
-// group; live names are unique, and a name that is still being dropped is not
-// live.
+// Invariants:
+//   - A published State is never modified.
+//   - Nodes and Groups are ordered by ID. Group IDs may have gaps.
+//   - Every element of Owners names an existing group.
+//   - The names of live collections are unique. A name that is still being dropped is not live.
 type State struct {
 	Applied uint64 // log index of the last command that changed anything
 
 	ClusterID string   // empty until InitCluster
-	Ready     bool     // init has seen every group lead and own its partitions
+	Ready     bool     // init has seen every group elect a leader and own its partitions
 	Members   []NodeID // voters of the placement group
 
-	// Epoch is the version of the map: Groups, but for their Preferred, and Owners. A new
-	// unique index begins one too.
+	// Epoch is the version of the placement map, which is Owners and Groups without their Preferred. A new unique or
+	// global index and a fenced change of a descriptor also start a new epoch.
 	Epoch  Epoch
 	Groups []Group
 	Owners []GroupID // partition → group
@@ -244,58 +244,59 @@ type State struct {
 	Nodes          []Node
 	Collections    Collections
 	Views          []api.View   // by name
-	NextCollection CollectionID // the last ID given; IDs are never reused
+	NextCollection CollectionID // the last ID assigned; IDs are never reused
 	Settings       api.Settings
-	// Leaders is where the preferred leaders of Groups are planned to be. With
-	// them it counts in Catalog: no request is routed by either.
+	// Leaders is the policy by which the preferred leaders of Groups are planned. A change of either increments
+	// Catalog and not Epoch, because routing does not depend on them.
 	Leaders api.Leaders
 	// LeaderRegion is the region in which all leaders should be; empty: none. See regions.go.
 	LeaderRegion string
-	// Level is the cluster level; zero is Level1. It counts in Catalog.
+	// Level is the cluster level; zero is Level1. A change increments Catalog.
 	Level Level
 
-	// How nodes join and leave; see members.go. All of it counts in Catalog.
-	Generation uint64         // the last one given to a replica
+	// The state of membership changes; see members.go. Each change increments Catalog.
+	Generation uint64         // the last generation assigned to a replica
 	Replicas   []ReplicaState // by group and node
 	Waiting    []Node         // nodes that want to join, by ID
 	Drained    []NodeID       // nodes that are to have no replica
-	Removed    []NodeID       // those among them that leave the cluster then
-	// Journal is how the catalog came to be what it is.
+	Removed    []NodeID       // drained nodes that then leave the cluster
+	// Journal has the recent changes of the catalog.
 	Journal   Journal
 	History   History // see revisions.go
-	NextIndex IndexID // the last one given; never used again
+	NextIndex IndexID // the last ID assigned; IDs are never reused
 
-	Recoveries []Recovery     // in the order of time, for ever; see recovery.go
-	Copies     api.CopiesInfo // that the cluster makes by itself; see copies.go
+	Recoveries []Recovery     // oldest first, never removed; see recovery.go
+	Copies     api.CopiesInfo // the backup schedule and its last result; see backups.go
 
 	Jobs      []*Job      // submitted ones, in the order of their last change; see jobs.go
 	Consumers []*Consumer // by name; see consumers.go
 	Links     Links
 	Plugins   []*Plugin // by name; see plugins.go
 	Charges   []Charge  // by kind and name; see quotas.go
-	// Protected has, by name, what names without a collection have kept of their last one; see protection.go.
+	// Protected has the access policies and audit settings of names that have lost their collection, by name; see
+	// protection.go.
 	Protected []*Collection
 
 	Moves    []Move // of partitions, by number; see move.go
-	NextMove uint64 // the last number given
-	// Ending are groups that are to go. Vacant are groups that hold nothing: they never had a
-	// partition, or are to go and their leader has said so; see resize.go.
-	// NextGroup is the largest ID of a group, once their number has changed: it is never used again.
+	NextMove uint64 // the last move number assigned
+	// Ending lists the groups that are being removed. Vacant lists the groups that store nothing: they never had a
+	// partition, or they are Ending and their leader has proposed ReleaseGroup; see resize.go. NextGroup is the
+	// largest group ID so far, and is set once the number of groups has changed. Group IDs are never reused.
 	Ending    []GroupID
 	Vacant    []GroupID
 	NextGroup GroupID
 	Balance   Balance // see balance.go
-	// AutoGroups says that the cluster adds shard groups when it needs them; see grow.go.
+	// AutoGroups is set if the cluster adds shard groups when it needs them; see grow.go.
 	AutoGroups bool
 
 	Users []User     // by name; see access.go
 	Roles []api.Role // by name, without those that are built in
-	// Providers are those whose tokens are logins, by name; see provider.go.
+	// Providers are the identity providers whose tokens the cluster accepts, by name; see provider.go.
 	Providers []api.Provider
-	Directory Directory        // what they have provisioned
+	Directory Directory        // the users and groups that providers have provisioned
 	Revoked   []api.Revocation // client certificates, by serial number
-	Ended     []EndedSession   // of browsers, by user; see session.go
-	// NodeLogin is how nodes log in to each other, since there are users.
+	Ended     []EndedSession   // browser sessions that were logged out, by user; see session.go
+	// NodeLogin is the login that nodes use with each other once the cluster has users.
 	NodeLogin NodeLogin
 }
 
@@ -307,15 +308,15 @@ func (s *State) fork() *State {
 	return &next
 }
 
-// Newer says whether s has something that a holder of epoch and catalog lacks.
+// Newer reports whether s is newer than the given epoch or catalog version.
 func (s *State) Newer(epoch Epoch, catalog uint64) bool {
 	return s.Epoch > epoch || s.Catalog > catalog
 }
 
-// Partitions is P, zero before init.
+// Partitions returns the number of partitions, which is zero before InitCluster.
 func (s *State) Partitions() uint32 { return uint32(len(s.Owners)) }
 
-// Node is the registered node of that ID.
+// Node returns the registered node with that ID.
 func (s *State) Node(id NodeID) (Node, bool) {
 	i, ok := findNode(s.Nodes, id)
 	if !ok {
@@ -329,7 +330,7 @@ func findNode(nodes []Node, id NodeID) (int, bool) {
 	return slices.BinarySearchFunc(nodes, id, func(n Node, id NodeID) int { return strings.Compare(string(n.ID), string(id)) })
 }
 
-// Group is the shard group of that ID.
+// Group returns the shard group with that ID.
 func (s *State) Group(id GroupID) (Group, bool) {
 	i, ok := slices.BinarySearchFunc(s.Groups, id, func(g Group, id GroupID) int { return cmp.Compare(g.ID, id) })
 	if !ok {
@@ -338,7 +339,7 @@ func (s *State) Group(id GroupID) (Group, bool) {
 	return s.Groups[i], true
 }
 
-// CollectionByID is the collection of that ID, live or dropping.
+// CollectionByID returns the collection with that ID, whether it is live or being dropped.
 func (s *State) CollectionByID(id CollectionID) (Collection, bool) {
 	if c := s.Collections.byID.Get(id); c != nil {
 		return *c, true
@@ -346,8 +347,8 @@ func (s *State) CollectionByID(id CollectionID) (Collection, bool) {
 	return Collection{}, false
 }
 
-// PartitionsOf lists what the map gives a group, ascending. It is never nil: a group that is asked
-// about nil partitions answers for all that it owns by then.
+// PartitionsOf returns the partitions that the map assigns to a group, ascending. The result is never nil, because in
+// a request to a group nil means all partitions that the group owns at that time.
 func (s *State) PartitionsOf(id GroupID) []PartitionID {
 	out := []PartitionID{}
 	for p, g := range s.Owners {
@@ -358,11 +359,11 @@ func (s *State) PartitionsOf(id GroupID) []PartitionID {
 	return out
 }
 
-// Topology is the state as clients see it. Leaders are not part of the state:
-// whoever answers fills in what it knows.
+// Topology returns the state in the form of the client protocol. The current leaders are not part of the state, so
+// the responding node fills in those that it knows.
 //
-// Clients fetch it after every change, so a large catalog is left out. Collections with computed fields stay,
-// because a transaction does not look a collection up to learn of those.
+// Clients fetch the topology after every change, so a large catalog is omitted. Collections with computed fields are
+// always listed, because a transaction does not look a collection up to find out about those fields.
 func (s *State) Topology() api.Topology {
 	if s.Collections.live.Len() <= api.MaxTopologyCollections {
 		return s.FullTopology()

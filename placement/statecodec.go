@@ -7,7 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// encodeSnapshot is all that a machine knows. Equal ones are equal bytes.
+// encodeSnapshot encodes everything in a Machine. The encoding is deterministic.
 func encodeSnapshot(s *State, a *answers, l *auditLog) []byte {
 	state := encodeState(s)
 	return encodeRecord(kindSnapshot, func(f *codec) { f.snapshot(&state, a, l) })
@@ -28,7 +28,7 @@ func (f *codec) snapshot(state *[]byte, a *answers, l *auditLog) {
 	f.auditLog(l)
 }
 
-// encodeState is the state's bytes. Equal states are equal bytes.
+// encodeState encodes a state. The encoding is deterministic.
 func encodeState(s *State) []byte { return encodeRecord(kindState, s.fields) }
 
 func decodeState(b []byte) (*State, error) {
@@ -130,7 +130,7 @@ func (f *codec) sections(s *State, all []*Collection) {
 	f.balance(&s.Balance)
 }
 
-// check refuses a decoded state that breaks an invariant on which indexing rests.
+// check rejects a decoded state that breaks an invariant on which lookups depend.
 func (s *State) check() error {
 	if s.Level > LatestLevel {
 		return fmt.Errorf("%w: cluster level %d, this one reads up to %d", ErrNewer, s.Level, LatestLevel)
@@ -168,8 +168,8 @@ func (f *codec) settings(s *api.Settings) {
 	number(f, &s.RetentionSeconds)
 }
 
-// leaders follows everything that a record had before there were any. Before
-// levelsVersion spread ones, the zero value, are not written.
+// leaders visits the leader policy, which follows the fields of older versions. Below levelsVersion, the zero value
+// (LeadersSpread) is omitted.
 func (f *codec) leaders(l *api.Leaders) {
 	if f.since(leadersVersion, *l != api.LeadersSpread) {
 		f.place(l)

@@ -2,10 +2,10 @@ package placement
 
 import "strconv"
 
-// GroupID names a shard group for ever. Group 0 is the placement group itself.
+// GroupID identifies a shard group, and is never reused. Group 0 is the placement group.
 type GroupID uint32
 
-// String is how people see the group: "g3"; the placement group is "placement".
+// String returns the name that users see, such as "g3". The placement group is "placement".
 func (g GroupID) String() string {
 	if g == 0 {
 		return "placement"
@@ -13,14 +13,14 @@ func (g GroupID) String() string {
 	return "g" + strconv.FormatUint(uint64(g), 10)
 }
 
-// PartitionID is 0 … P-1.
+// PartitionID identifies a partition. It is below State.Partitions.
 type PartitionID uint32
 
 // CollectionID names one incarnation of a collection; a dropped and recreated
 // name has a new ID, and IDs are never reused.
 type CollectionID uint32
 
-// IndexID names an index for ever; a dropped one's is not used again.
+// IndexID identifies an index, and is never reused.
 type IndexID uint32
 
 // NodeID is the name given with `idb node --id`.

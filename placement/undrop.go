@@ -10,11 +10,11 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// From Level4 on a dropped or replaced collection is retained: it loses its name, and keeps its descriptor
-// and its rows. Groups reject the requests that were routed while it had the name.
+// From Level4 on a dropped or replaced collection is retained: it loses its name, and keeps its descriptor and its
+// rows. Groups reject the requests that were routed while it had the name.
 //
 //	live ──► retained ──► Undrop: live
-//	             └──► Purge, or too many are retained ──► Pending, as in a drop below Level4 ──► forgotten
+//	             └──► Purge, or too many are retained ──► Pending, as in a drop below Level4 ──► removed
 
 // Bounds of the retained collections. Beyond them the oldest are purged.
 const (
@@ -26,7 +26,7 @@ const (
 // free the space in the end, also for programs that cannot purge.
 const foreverSeconds = 30 * 24 * 3600
 
-// Undrop gives a retained collection a name again. Under one Request it is done once.
+// Undrop gives a retained collection a name again. It is applied at most once per Request.
 type Undrop struct {
 	Request api.RequestID
 	Name    string       // that it had
@@ -34,7 +34,7 @@ type Undrop struct {
 	To      string       // empty: Name
 }
 
-// Purge removes the rows of retained collections. Under one Request it is done once.
+// Purge removes the rows of retained collections. It is applied at most once per Request.
 type Purge struct {
 	Request api.RequestID
 	Name    string
@@ -74,7 +74,7 @@ func (s *State) retain(c *Collection) *Result {
 	return s.bind(c)
 }
 
-// keptDrop begins a drop that retains the collection. Its name rests until every group has confirmed.
+// beginRetainingDrop starts a drop that retains the collection. Its name is reserved until every group has confirmed.
 func (s *State) keptDrop(have *Collection, at uint64) *Result {
 	c := s.alter(have)
 	c.Renaming = &Renaming{Catalog: s.Catalog, Time: at}
@@ -102,7 +102,7 @@ func (s *State) trimDropped() {
 	}
 }
 
-// remove has the groups remove the rows of a retained collection.
+// remove makes the groups remove the rows of a retained collection.
 func (s *State) remove(c Collection) *Result {
 	c.Pending, c.Unheard = s.groupIDs(), nil
 	s.Catalog++

@@ -8,11 +8,11 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// View is a State as requests use it. Like the State it is immutable, so a
-// request takes one pointer and sees one version from its start to its end.
+// View is a State with the derived data that requests need. It is immutable, so a request takes one pointer and sees
+// one version throughout.
 type View struct {
 	*State
-	values Epoch // the last that a unique or global index, or a fenced change of a descriptor, began
+	values Epoch // the last that a unique or global index, or a fenced change, started
 	audits bool  // some collection is audited
 
 	divide  sync.Once
@@ -29,14 +29,13 @@ func NewView(s *State) *View {
 	return v
 }
 
-// Collection is the live collection of that name. The pointer is into the
-// immutable state.
+// Collection returns the live collection with that name. It must not be modified.
 func (v *View) Collection(name string) (*Collection, bool) {
 	c := v.Collections.live.Get(name)
 	return c, c != nil
 }
 
-// Numbered is the live collection of that name, if it has that number.
+// Numbered returns the live collection with that name, if it has that ID.
 func (v *View) Numbered(name string, number CollectionID) (*Collection, bool) {
 	c, ok := v.Collection(name)
 	if !ok || c.ID != number {
@@ -45,14 +44,13 @@ func (v *View) Numbered(name string, number CollectionID) (*Collection, bool) {
 	return c, true
 }
 
-// Dropped is the collection of that name whose drop is not yet confirmed by
-// every group.
+// Dropped returns the collection with that name whose drop some group has not confirmed.
 func (v *View) Dropped(name string) (*Collection, bool) {
 	c := v.Collections.dropping.Get(name)
 	return c, c != nil
 }
 
-// Owner is the group that the map gives a partition; zero when there is none.
+// Owner returns the group that the map assigns a partition to, or zero if there is no such partition.
 func (v *View) Owner(p PartitionID) GroupID {
 	if int(p) >= len(v.Owners) {
 		return 0
@@ -71,8 +69,9 @@ func (v *View) PartitionsByGroup() map[GroupID][]PartitionID {
 	return v.byGroup
 }
 
-// Routed is the map by which groups take writes that were made by an older one: the present
-// map, unless the writes could lack entries in a unique or global index that began since.
+// EffectiveEpoch returns the epoch to send with a write that was prepared at the epoch routed. That is the current
+// epoch, unless a unique or global index or a fenced change has started one since. Then the write could lack index
+// entries, so it keeps its old epoch and groups can reject it.
 func (v *View) Routed(made Epoch) Epoch {
 	if made >= v.values {
 		return v.Epoch
@@ -80,7 +79,7 @@ func (v *View) Routed(made Epoch) Epoch {
 	return min(v.Epoch, made)
 }
 
-// nodeIDs are all nodes of the cluster.
+// nodeIDs returns the IDs of all nodes of the cluster.
 func (v *View) nodeIDs() []NodeID {
 	ids := make([]NodeID, len(v.Nodes))
 	for i, n := range v.Nodes {
@@ -89,8 +88,8 @@ func (v *View) nodeIDs() []NodeID {
 	return ids
 }
 
-// Nearest is the live collection name that a mistyped one probably meant, or "". Every first write to
-// a collection comes here, so in a large catalog it compares only the names that sort next to it.
+// Nearest returns the live collection name that a mistyped one probably meant, or "". Every first write to a
+// collection calls it, so in a large catalog it compares only the names that sort next to it.
 func (v *View) Nearest(name string) string {
 	live, perSide := v.Collections.live, 256
 	if live.Len() > perSide {

@@ -1,19 +1,18 @@
-// Package mutant breaks the product on purpose.
+// Package mutant injects deliberate defects, for mutation testing.
 //
-// A test suite is worth what it catches. Each Name is one mistake that
-// somebody could make, as a line in the product's own code:
+// Mutants show what the test suite detects. Each Name is one plausible defect, written as a line in the product's own
+// code:
 //
 //	if mutant.On(mutant.VersionUnchecked) { ... }
 //
-// Without the build tag mutants, On is the constant false and the line is
-// compiled away. With it, the variable IDB_TEST_MUTANT names the one mistake
-// that this process makes:
+// Without the build tag mutants, On is the constant false and the line is compiled away. With it, the variable
+// IDB_TEST_MUTANT names the one defect that is active in this process:
 //
 //	go build -tags mutants -o bin/idb-mutants ./cmd/idb
 //	IDB_TEST_MUTANT=read-unconfirmed bin/idb-mutants dev
 //
-// cmd/internal/proof/mutants has the table of what catches which, and `make mutants`
-// proves it. A new mistake is a Name here, a line at its place and a row there.
+// cmd/internal/proof/mutants has the table of which test detects which mutant, and `make mutants` verifies it. A new
+// mutant needs a Name here, a line in the product, and a row in that table.
 package mutant
 
 import (
@@ -21,10 +20,10 @@ import (
 	"time"
 )
 
-// Name is one mistake.
+// Name identifies a mutant.
 type Name string
 
-// What the engine does for transactions and sessions.
+// Defects of the engine's transactions and sessions.
 const (
 	EngineRetriesUnderNewID Name = "engine-retries-under-new-id" // a commit with an unknown outcome is sent again under another ID
 	EngineForgetsDoubt      Name = "engine-forgets-doubt"        // the rejection of a retry hides that an earlier attempt may have been applied
@@ -36,42 +35,42 @@ const (
 	ReleasedValueHeld       Name = "released-value-held"         // a unique value that the transaction has released still counts as a duplicate
 )
 
-// What reads reveal under an access policy.
+// Defects of reads under an access policy.
 const (
 	FilterSeesHidden Name = "filter-sees-hidden" // a user's filter is evaluated before the hidden fields are removed
 	ScoresSeeHidden  Name = "scores-see-hidden"  // search scores use the statistics of hidden documents
 )
 
-// How collections keep their insertion order.
+// Defects of insertion order.
 const (
-	PositionByLocalClock Name = "position-by-local-clock" // an insert does not look at the clocks of the other groups
-	TailWithoutSnapshot  Name = "tail-without-snapshot"   // a tail continues from this node's clock, not from its snapshot
-	TailAtClosed         Name = "tail-at-closed"          // a tail reads at the closed timestamp, which may be among a transaction's positions
+	PositionByLocalClock Name = "position-by-local-clock" // an insert ignores the clocks of the other groups
+	TailWithoutSnapshot  Name = "tail-without-snapshot"   // a tailable cursor resumes from the clock, not its snapshot
+	TailAtClosed         Name = "tail-at-closed"          // a tailable cursor stops inside a transaction's positions
 )
 
-// How live queries follow changes.
+// Defects of live queries.
 const (
 	LiveIgnoresPreImage Name = "live-ignores-pre-image" // a document that no longer has a query's value stays in its result
 	LiveWindowUnbounded Name = "live-window-unbounded"  // a document enters a truncated result although others come before it
 )
 
-// How references between collections are enforced.
+// Defects of references between collections.
 const (
 	ReferenceTargetUnread Name = "reference-target-unread" // a commit does not require that the target of a new value exists
 	ReferrersUnprotected  Name = "referrers-unprotected"   // the commit of a delete does not validate its search for referencing documents
 	AttemptsMixed         Name = "attempts-mixed"          // two attempts of a commit prepare different parts under one ID
 )
 
-// What clients do.
+// Defects of clients and gateways.
 const (
 	RetryUnderNewID  Name = "retry-under-new-id"  // a write is sent again under another request ID
-	UnknownIsRefused Name = "unknown-is-refused"  // an unknown outcome is reported as "not done"
+	UnknownIsRefused Name = "unknown-is-refused"  // an unknown outcome is reported as a definite failure
 	CursorSkips      Name = "cursor-skips"        // a page's cursor is one document too far
-	ScanTimesDiffer  Name = "scan-times-differ"   // a scan reads each group at a time of its own
-	FindTimesDiffer  Name = "find-times-differ"   // a query reads each group at a time of its own
-	FindEndsEarly    Name = "find-ends-early"     // of a query, what a group finds in its later parts is lost
-	RefusalForgotten Name = "refusal-not-decided" // a node answers "not done" to what it may have done
-	LockTrusted      Name = "lock-trusted"        // what a transaction has locked is taken to stay as it is
+	ScanTimesDiffer  Name = "scan-times-differ"   // a scan reads each group at a different timestamp
+	FindTimesDiffer  Name = "find-times-differ"   // a query reads each group at a different timestamp
+	FindEndsEarly    Name = "find-ends-early"     // a query loses a group's later batches
+	RefusalForgotten Name = "refusal-not-decided" // a node reports a definite failure for a write that may be applied
+	LockTrusted      Name = "lock-trusted"        // a locked document is assumed to be unchanged
 	QueryUnbound     Name = "query-unbound"       // a commit does not depend on what the transaction's queries have read
 	OwnReadUnbound   Name = "own-read-unbound"    // after a write, a transaction does not depend on the index ranges that it reads
 	OwnUnseen        Name = "own-unseen"          // a transaction's query does not see what the transaction has written
@@ -80,78 +79,78 @@ const (
 	ReadBeforeRename Name = "read-before-rename"  // a query keeps a timestamp from before a rename that others have seen
 )
 
-// What leaders do.
+// Defects of leaders.
 const (
-	AckBeforeCommit     Name = "ack-before-commit"    // a write is answered when it is proposed
-	NoBarrier           Name = "no-barrier"           // a new leader serves before it has applied what it inherited
-	ReadUnconfirmed     Name = "read-unconfirmed"     // a read asks nobody whether this node still leads
-	LearnersConfirm     Name = "learners-confirm"     // members without a vote count as voters of a read
+	AckBeforeCommit     Name = "ack-before-commit"    // a write is acknowledged when it is proposed
+	NoBarrier           Name = "no-barrier"           // a new leader serves before it has applied older entries
+	ReadUnconfirmed     Name = "read-unconfirmed"     // a read skips the leadership confirmation
+	LearnersConfirm     Name = "learners-confirm"     // learners count toward a leadership confirmation
 	OldAnswersConfirm   Name = "old-answers-confirm"  // a read joins a confirmation that began before it
-	PromiseForgotten    Name = "promise-forgotten"    // a new leader does not look at the ceiling
-	PromiseUnkept       Name = "promise-unkept"       // a leader assigns timestamps below what it has promised
-	PromiseTooEarly     Name = "promise-too-early"    // a promise does not wait for what was assigned below it
-	PromiseBesideLost   Name = "promise-beside-lost"  // a leader promises although an entry was lost
-	PrepareUnawaited    Name = "prepare-unawaited"    // a promise does not wait for an intent that is on its way to what is read
-	DurabilityUnawaited Name = "durability-unawaited" // a follower's answer counts before the leader's own disk has the entry
-	VoidApplied         Name = "void-applied"         // an entry of another term is applied
-	FormUnasked         Name = "form-unasked"         // documents and IDs of the second form are proposed whatever the group's cluster level
-	OfferedAgain        Name = "offered-again"        // leadership is offered again to a member that does not answer
+	PromiseForgotten    Name = "promise-forgotten"    // a new leader ignores the timestamp ceiling
+	PromiseUnkept       Name = "promise-unkept"       // a leader assigns timestamps below its closed timestamp
+	PromiseTooEarly     Name = "promise-too-early"    // closing a timestamp does not wait for the writes below it
+	PromiseBesideLost   Name = "promise-beside-lost"  // a timestamp is closed although an entry's outcome is unknown
+	PrepareUnawaited    Name = "prepare-unawaited"    // closing a timestamp does not wait for an intent in flight
+	DurabilityUnawaited Name = "durability-unawaited" // a follower's ack counts before the leader's disk has the entry
+	VoidApplied         Name = "void-applied"         // an entry that was built in another term is applied
+	FormUnasked         Name = "form-unasked"         // documents and IDs of the second form ignore the cluster level
+	OfferedAgain        Name = "offered-again"        // leadership is offered again to an unresponsive member
 	PreparedResolved    Name = "prepared-resolved"    // a stale read may be above a prepared transaction
 	ResolvedAhead       Name = "resolved-ahead"       // a stale read does not wait until its replica has the entries
-	ComesUnseen         Name = "comes-unseen"         // a read does not notice that a partition has come since intents were looked for
-	MovedHalfSeen       Name = "moved-half-seen"      // a group's clock and counts are taken while a partition is handed over
-	ComesResolved       Name = "comes-resolved"       // a replica's reads take a partition that has come for resolved up to where the others are
-	ResolvedElsewhere   Name = "resolved-elsewhere"   // a read goes on though another leader has resolved what it met
+	ComesUnseen         Name = "comes-unseen"         // a read misses a partition's arrival after its intent check
+	MovedHalfSeen       Name = "moved-half-seen"      // a group's clock and counts are read during a handover
+	ComesResolved       Name = "comes-resolved"       // an arrived partition inherits the others' resolved timestamp
+	ResolvedElsewhere   Name = "resolved-elsewhere"   // a read continues after another leader resolved its intents
 )
 
-// What joining and leaving rests on.
+// Defects of membership changes and recovery.
 const (
-	MajorityRebuilt Name = "majority-rebuilt" // most replicas of a group may begin empty at once
+	MajorityRebuilt Name = "majority-rebuilt" // a majority of a group's replicas may restart empty at once
 	SettledLate     Name = "settled-late"     // a report about a replica counts for its successor too
-	StrangerRefused Name = "stranger-refused" // a follower that was away votes for nobody who has joined since
-	EmptyVotes      Name = "empty-votes"      // a replica gives votes before it has what its predecessor had
+	StrangerRefused Name = "stranger-refused" // a lagging follower votes for no node that has joined since
+	EmptyVotes      Name = "empty-votes"      // a rebuilt replica votes before it has its predecessor's entries
 	PromotedEarly   Name = "promoted-early"   // a replica votes before it has caught up
-	OldViewTrusted  Name = "old-view-trusted" // a node throws a replica away by what it last knew of the cluster
+	OldViewTrusted  Name = "old-view-trusted" // a node discards a replica based on a stale view
 	FormerStays     Name = "former-stays"     // a new replica joins while its predecessor still votes
-	LostVotes       Name = "lost-votes"       // a replica that is lost for ever counts as a voter
-	LostWelcome     Name = "lost-welcome"     // a node takes part again that was declared lost
-	LesserKept      Name = "lesser-kept"      // a recovery goes on with a replica that has less than another
-	CopyNotedEarly  Name = "copy-noted-early" // a copy notes how far it has come before the file is there
-	OthersKept      Name = "others-kept"      // replicas stay that may have had another history than the one that goes on
+	LostVotes       Name = "lost-votes"       // a permanently lost replica counts as a voter
+	LostWelcome     Name = "lost-welcome"     // a node that was declared lost rejoins
+	LesserKept      Name = "lesser-kept"      // a recovery continues from a replica that is behind another
+	CopyNotedEarly  Name = "copy-noted-early" // a backup records its progress before the file is stored
+	OthersKept      Name = "others-kept"      // a recovery keeps replicas whose logs may have diverged
 	PartReassigned  Name = "part-reassigned"  // after a recovery a partition goes to a group that has only a part of it
 
-	PlanOutdated     Name = "plan-outdated"     // a plan counts that was made for another map
+	PlanOutdated     Name = "plan-outdated"     // a plan for another epoch is applied
 	AnotherAdmitted  Name = "another-admitted"  // a node is admitted in place of the one that the operator saw
-	DrainedChosen    Name = "drained-chosen"    // a node gets replicas that was drained
-	LeftEarly        Name = "left-early"        // a replica leaves before those vote that take its place
+	DrainedChosen    Name = "drained-chosen"    // a drained node gets replicas
+	LeftEarly        Name = "left-early"        // a replica leaves before its replacements are voters
 	LoneLeft         Name = "lone-left"         // the only voter of a group leaves before another one votes
-	JoinedEarly      Name = "joined-early"      // a replica counts as joined that has no vote yet
-	BuiltBeside      Name = "built-beside"      // a replica begins anew while its group counts its predecessor
-	DiscardedEarly   Name = "discarded-early"   // a node throws a replica away that its group still counts
+	JoinedEarly      Name = "joined-early"      // a learner counts as joined
+	BuiltBeside      Name = "built-beside"      // a replica is rebuilt while its predecessor is still a member
+	DiscardedEarly   Name = "discarded-early"   // a node discards a replica that is still a member
 	DismissedEarly   Name = "dismissed-early"   // a node leaves the cluster while it has replicas
-	LeaversUnasked   Name = "leavers-unasked"   // only nodes are asked for the state that are to have it, and may have nothing yet
-	MembersMistaken  Name = "members-mistaken"  // members change although they are not those that the leader has looked at
-	MajorityLeft     Name = "majority-left"     // a voter is removed though too few of the others answer
-	PredecessorWhole Name = "predecessor-whole" // a node's old replica passes for the one that it is to build
-	WholeForgotten   Name = "whole-forgotten"   // a replica gets its vote, and does not know after a restart that it may vote
+	LeaversUnasked   Name = "leavers-unasked"   // only the new placement members are polled, which may be empty
+	MembersMistaken  Name = "members-mistaken"  // a leader changes a configuration other than the one it has read
+	MajorityLeft     Name = "majority-left"     // a voter is removed although too few of the others respond
+	PredecessorWhole Name = "predecessor-whole" // a node's old replica is mistaken for the one that it is to build
+	WholeForgotten   Name = "whole-forgotten"   // a promoted replica does not persist that it may vote
 	StateReadLast    Name = "state-read-last"   // a leader compares a newer state of the cluster with an older configuration
-	VoteForgotten    Name = "vote-forgotten"    // a replica that begins anew may vote a second time in a term
-	ClearedUnmarked  Name = "cleared-unmarked"  // a replica is thrown away without a note, so a restart finds a part of it
+	VoteForgotten    Name = "vote-forgotten"    // a rebuilt replica may vote twice in a term
+	ClearedUnmarked  Name = "cleared-unmarked"  // a discard writes no marker, so a restart finds a partial replica
 )
 
-// What cuts rest on.
+// Defects of consistent snapshots.
 const (
-	CutUnfenced      Name = "cut-unfenced"       // a fence keeps nothing back
-	CutUnbroken      Name = "cut-unbroken"       // a promise is given though its fence was broken, or another leads
-	CutAskedOnce     Name = "cut-asked-once"     // homes are not asked again after a commit was found
-	CutRaisesNothing Name = "cut-raises-nothing" // an ask does not raise home's clock
+	CutUnfenced      Name = "cut-unfenced"       // a write fence delays no write
+	CutUnbroken      Name = "cut-unbroken"       // a timestamp is closed although the fence or the leadership was lost
+	CutAskedOnce     Name = "cut-asked-once"     // statuses are not queried again after a commit was found
+	CutRaisesNothing Name = "cut-raises-nothing" // a status query does not raise the coordinator partition's clock
 )
 
-// What reads in two looks rest on.
+// Defects of optimistic reads, caches and jobs.
 const (
-	LookNotedLate        Name = "look-noted-late"        // a first look notes the applied index when it has read
+	LookNotedLate        Name = "look-noted-late"        // an optimistic read takes the applied index after reading
 	LookStagedUnread     Name = "look-staged-unread"     // what a coordinator partition has prepared does not count
-	LookRangesUnseen     Name = "look-ranges-unseen"     // only documents that were found count, not where others would have been
+	LookRangesUnseen     Name = "look-ranges-unseen"     // validation checks only the documents found, not the ranges
 	ScanPartlyValidated  Name = "scan-partly-validated"  // an optimistic scan is validated in its first partition only
 	CountersUnvalidated  Name = "counters-unvalidated"   // an optimistic count is not validated
 	IDsStale             Name = "ids-stale"              // Apply does not add new documents to the cached IDs
@@ -172,21 +171,21 @@ const (
 	VoteOfLaterTerm      Name = "vote-of-later-term"     // a follower's vote counts although it knows a later term
 	VoteOfMinority       Name = "vote-of-minority"       // a follower's vote counts although it makes no majority with the leader's
 	LookEntriesUnlisted  Name = "look-entries-unlisted"  // index entries that were written do not count
-	LookTraitsUnread     Name = "look-traits-unread"     // a search for plain values passes over the first array that comes since
+	LookTraitsUnread     Name = "look-traits-unread"     // a search for scalars misses the first array written since
 	GapStale             Name = "gap-stale"              // an index scan skips deleted entries without checking for new ones among them
 	GapAddedLate         Name = "gap-added-late"         // a reader adds a gap without the rows that were written into it since the reader was opened
 	SearchListEndless    Name = "search-list-endless"    // a search is validated by the list of written rows, however far back that reaches
-	LookListEndless      Name = "look-list-endless"      // a list that begins later passes for complete
-	KeyRemembered        Name = "key-remembered"         // what is remembered of an index's key stays when documents get or lose it
+	LookListEndless      Name = "look-list-endless"      // a truncated list of written rows counts as complete
+	KeyRemembered        Name = "key-remembered"         // a cached index key stays when documents gain or lose it
 	EmptyWalkUnseen      Name = "empty-walk-unseen"      // a query does not depend on an index of which it needs no key
-	JointTraitsOfFirst   Name = "joint-traits-of-first"  // a look at several groups plans by the traits of the first
-	JointUnmerged        Name = "joint-unmerged"         // a look at several groups gives index entries group by group
-	ColumnsForwardOnly   Name = "columns-forward-only"   // a read takes a later column as it is
-	ColumnsChangesCut    Name = "columns-changes-cut"    // of many changes only the first are brought into columns
+	JointTraitsOfFirst   Name = "joint-traits-of-first"  // a read of several groups plans by the traits of the first
+	JointUnmerged        Name = "joint-unmerged"         // a read of several groups does not merge their index entries
+	ColumnsForwardOnly   Name = "columns-forward-only"   // a read uses a newer column unchanged
+	ColumnsChangesCut    Name = "columns-changes-cut"    // only the first of many changes are applied to columns
 	JobReadsAnew         Name = "job-reads-anew"         // the next attempt of a job reads at another timestamp
-	JobUnguarded         Name = "job-unguarded"          // an attempt of a job writes although another one has gone on
+	JobUnguarded         Name = "job-unguarded"          // an attempt of a job writes although another has taken over
 	VisitUnfenced        Name = "visit-unfenced"         // a batch of a submitted job commits without validating its checkpoint
-	CheckpointLeftBehind Name = "checkpoint-left-behind" // a job's checkpoint that moves is not deleted, so an earlier runner goes on
+	CheckpointLeftBehind Name = "checkpoint-left-behind" // a moved checkpoint stays, so an earlier runner continues
 	NameUnprotected      Name = "name-unprotected"       // a name loses its access policy with its collection
 	LookupUnvalidated    Name = "lookup-unvalidated"     // a read keeps the values of a policy's lookup that have changed during it
 	LookupUnread         Name = "lookup-unread"          // a commit does not depend on the lookups of a policy
@@ -203,10 +202,10 @@ const (
 	BranchReadsLatest    Name = "branch-reads-latest"    // a branch copies current versions, not those of its timestamp
 	ColumnOfPart         Name = "column-of-part"         // a read that ends inside a partition leaves a column
 	ImageOfPart          Name = "image-of-part"          // a read of some partitions leaves an image
-	ImageForwardOnly     Name = "image-forward-only"     // a read takes a later image as it is
+	ImageForwardOnly     Name = "image-forward-only"     // a read uses a newer image unchanged
 	ImageOutlivesMove    Name = "image-outlives-move"    // an image stays when a partition arrives
 	ColumnOfSome         Name = "column-of-some"         // a sparse or partial index makes columns
-	LookFailedOnly       Name = "look-failed-only"       // only the groups where something has changed are asked again
+	LookFailedOnly       Name = "look-failed-only"       // only the groups that failed validation are read again
 )
 
 // Migrations.
@@ -217,62 +216,62 @@ const (
 	FeedKeepsFormerName      Name = "feed-keeps-former-name"      // a feed follows a collection that is undropped under another name
 )
 
-// What a node does with its disk and its peers.
+// Defects of storage and transport.
 const (
 	LogUnsynced       Name = "log-unsynced"       // the log is not synced
-	LogCutTooFar      Name = "log-cut-too-far"    // the log is cut above what is on disk of the state
+	LogCutTooFar      Name = "log-cut-too-far"    // the log is truncated beyond the flushed state
 	MarkerUnflushed   Name = "marker-unflushed"   // a snapshot's marker is written without a flush
-	ClockBelieved     Name = "clock-believed"     // a node takes its own wall clock for the time of day, whatever the others show
-	InstallUnfinished Name = "install-unfinished" // an install that a crash interrupted is forgotten
-	PartUnchecked     Name = "part-unchecked"     // a store that is another node's, or an old copy, is taken
-	HeartbeatFastPath Name = "heartbeat-fast"     // heartbeats overtake the main loop, as the library has it
-	CommitUntold      Name = "commit-untold"      // an idle group's follower that starts again is not told what is committed
-	SilenceIsConsent  Name = "silence-is-consent" // an idle group's follower that answers no heartbeat counts as alive
+	ClockBelieved     Name = "clock-believed"     // a node trusts its own wall clock over the agreed time
+	InstallUnfinished Name = "install-unfinished" // a snapshot install that a crash interrupted is not resumed
+	PartUnchecked     Name = "part-unchecked"     // a store of another node, or an outdated one, is accepted
+	HeartbeatFastPath Name = "heartbeat-fast"     // heartbeats bypass the main loop, as by the library's default
+	CommitUntold      Name = "commit-untold"      // an idle group's restarted follower does not get the commit index
+	SilenceIsConsent  Name = "silence-is-consent" // an idle group's unresponsive follower counts as alive
 )
 
-// What the machines do.
+// Defects of the state machines.
 const (
 	AppliedApart        Name = "applied-apart"         // the applied index is committed after the effect
 	AppliedAgain        Name = "applied-again"         // entries below the applied index are run again
 	ApplyReadsClock     Name = "apply-reads-clock"     // Apply takes the time from this node
 	ApplyRandom         Name = "apply-random"          // Apply is not deterministic, and digests are not compared
 	RetryRuns           Name = "retry-runs"            // a request ID that was seen is run again
-	RequestsLost        Name = "requests-lost"         // a snapshot comes without the request IDs
-	TailUnread          Name = "tail-unread"           // what the last entries left is not read at the start
-	SealedUnread        Name = "sealed-unread"         // answers that were sealed are not looked for
-	TailDeletesUnread   Name = "tail-deletes-unread"   // what the last entries deleted of transactions is there again after the start
-	SealForgetsPrepared Name = "seal-forgets-prepared" // a seal leaves out what is prepared
-	SealForgetsEnds     Name = "seal-forgets-ends"     // a seal leaves out how transactions have ended
-	TailDroppedEarly    Name = "tail-dropped-early"    // the tail is emptied before what it was sealed into is readable
-	TailUntold          Name = "tail-untold"           // readers are not told what the last entries have decided
+	RequestsLost        Name = "requests-lost"         // a snapshot omits the request IDs
+	TailUnread          Name = "tail-unread"           // the entry metadata is not read at startup
+	SealedUnread        Name = "sealed-unread"         // checkpointed results are not looked up
+	TailDeletesUnread   Name = "tail-deletes-unread"   // recently deleted transaction records reappear at startup
+	SealForgetsPrepared Name = "seal-forgets-prepared" // a checkpoint omits the prepared transactions
+	SealForgetsEnds     Name = "seal-forgets-ends"     // a checkpoint omits the outcomes of transactions
+	TailDroppedEarly    Name = "tail-dropped-early"    // the entry metadata is reset before its checkpoint is readable
+	TailUntold          Name = "tail-untold"           // the outcomes in the entry metadata are not published
 	ExpiredRuns         Name = "expired-runs"          // a request ID below the horizon is run
-	HorizonByWall       Name = "horizon-by-wall"       // what is old enough to be forgotten is told by timestamps, not by elapsed time
+	HorizonByWall       Name = "horizon-by-wall"       // horizons advance by timestamps, not by elapsed time
 	RecordsByWall       Name = "records-by-wall"       // the records of retryable writes and jobs expire by timestamps
-	HorizonAhead        Name = "horizon-ahead"         // request IDs are forgotten up to a time that nothing was written at
+	HorizonAhead        Name = "horizon-ahead"         // request IDs expire up to a time that no write has reached
 	VersionUnchecked    Name = "version-unchecked"     // a write's condition on the version is ignored
 	EpochUnchecked      Name = "epoch-unchecked"       // a partition that is not owned is written
 	DeleteCounted       Name = "delete-counted"        // a deleted document still counts
-	CollectAboveLine    Name = "collect-above-line"    // garbage collection does not look at the horizon
-	VersionAgain        Name = "version-again"         // a document of which nothing is left begins again at version 1
+	CollectAboveLine    Name = "collect-above-line"    // garbage collection ignores the horizon
+	VersionAgain        Name = "version-again"         // a fully collected document restarts at version 1
 	HorizonPassesLease  Name = "horizon-passes-lease"  // the horizon rises above what a history lease keeps
-	HorizonUnread       Name = "horizon-unread"        // history below the horizon is answered as it is
-	NewestUndated       Name = "newest-undated"        // a read at a time takes the newest version that is remembered
-	NewestFilledLate    Name = "newest-filled-late"    // a reader's old version is remembered as the newest
-	NewestOutlives      Name = "newest-outlives"       // what is remembered of documents outlives an installed snapshot
+	HorizonUnread       Name = "horizon-unread"        // a read below the horizon is served
+	NewestUndated       Name = "newest-undated"        // a historical read uses the cached newest version
+	NewestFilledLate    Name = "newest-filled-late"    // a reader's old version is cached as the newest
+	NewestOutlives      Name = "newest-outlives"       // cached documents outlive an installed snapshot
 	DropLeavesRows      Name = "drop-leaves-rows"      // a dropped collection's documents stay on disk
 	NameReused          Name = "name-reused"           // a name is free before the drop is done everywhere
-	CollectionIDAgain   Name = "collection-id-again"   // the ID of a dropped collection is given again
-	CatalogRetryRuns    Name = "catalog-retry-runs"    // a request to the catalog that was answered is run again
+	CollectionIDAgain   Name = "collection-id-again"   // the ID of a dropped collection is reused
+	CatalogRetryRuns    Name = "catalog-retry-runs"    // a catalog request with a stored result is run again
 	LostStateReplayed   Name = "lost-state-replayed"   // a node applies entries to a copy of the placement state that a recovery has lost
 )
 
-// What retries and transactions of MongoDB's clients rest on.
+// Defects of MongoDB's retryable writes and transactions.
 const (
-	RetryUnguarded   Name = "retry-unguarded"    // a repeated write does not find the record of the first one in its way
-	EndUnrecorded    Name = "end-unrecorded"     // a transaction's commit leaves no record for who asks another node
-	CommitLeftOpen   Name = "commit-left-open"   // a commit is said not to be done, and may still be
+	RetryUnguarded   Name = "retry-unguarded"    // a retried write does not conflict with the first one's record
+	EndUnrecorded    Name = "end-unrecorded"     // a commit leaves no record for a retry at another node
+	CommitLeftOpen   Name = "commit-left-open"   // a commit is reported as failed while it may still succeed
 	CommitNeedsToken Name = "commit-needs-token" // a replica set's next primary does not find the record of a commit
-	SnapshotByClock  Name = "snapshot-by-clock"  // a transaction reads at the time of its node's clock, and its reads are not proved
+	SnapshotByClock  Name = "snapshot-by-clock"  // a transaction reads at its node's clock, without validation
 
 	PartlyDoneRetried Name = "partly-done-retried"  // the error of a command that has committed some writes permits a retry
 	RecordByNewID     Name = "record-by-new-id"     // the session record of an insert is placed by an _id that the server generated
@@ -286,58 +285,58 @@ const (
 	TokenOfAnyCluster Name = "token-of-any-cluster" // a resume token of another cluster is accepted
 )
 
-// What the order of changes rests on.
+// Defects of the change log and change streams.
 const (
-	LateChangeUnnoted   Name = "late-change-unnoted"   // a transaction's writes below the clock are not in the order of changes
-	LateChangeMisplaced Name = "late-change-misplaced" // they are, but as if they had come after what was sealed before
-	ChangesGapUnseen    Name = "changes-gap-unseen"    // a reader of changes is not told that the history has passed it
-	ChangesCutEarly     Name = "changes-cut-early"     // changes are forgotten before their versions may be
+	LateChangeUnnoted   Name = "late-change-unnoted"   // a transaction's writes below the clock are not logged
+	LateChangeMisplaced Name = "late-change-misplaced" // those writes are ordered after the last checkpoint
+	ChangesGapUnseen    Name = "changes-gap-unseen"    // a reader of changes is not notified of expired history
+	ChangesCutEarly     Name = "changes-cut-early"     // changes are deleted before their versions may be
 	ChangesUnclosed     Name = "changes-unclosed"      // changes are read up to a time at which more can still appear
-	ChangesUnbegun      Name = "changes-unbegun"       // a reader of changes is not told that nothing was noted so early
+	ChangesUnbegun      Name = "changes-unbegun"       // a read from before the start of the change log gets no error
 	ChangesTailUnread   Name = "changes-tail-unread"   // the latest changes are not read
-	ChangesCutUnsaid    Name = "changes-cut-unsaid"    // a page that was cut says that it has everything
-	ChangesTimeCut      Name = "changes-time-cut"      // of changes at one time, those behind the end of a page are lost
+	ChangesCutUnsaid    Name = "changes-cut-unsaid"    // a truncated page claims to be complete
+	ChangesTimeCut      Name = "changes-time-cut"      // changes with equal timestamps after the end of a page are lost
 	ChangesLateEnds     Name = "changes-late-ends"     // a late change ends the search for others
 	ChangesOutlive      Name = "changes-outlive"       // changes of a dropped collection are still read
-	ChangesUntilLast    Name = "changes-until-last"    // changes are read as far as one group has come, not all
-	DropUnheld          Name = "drop-unheld"           // a dropped collection's last changes go although a hold keeps them
-	JournalOpen         Name = "journal-open"          // the catalog may change at a time that a feed has passed
-	JournalAhead        Name = "journal-ahead"         // a catalog change beside a feed takes a timestamp in the future
+	ChangesUntilLast    Name = "changes-until-last"    // changes are read up to one group's progress, not that of all
+	DropUnheld          Name = "drop-unheld"           // a dropped collection's last changes ignore a history lease
+	JournalOpen         Name = "journal-open"          // the catalog may change at a time that a stream has passed
+	JournalAhead        Name = "journal-ahead"         // a catalog change during a stream gets a future timestamp
 	CeilingAhead        Name = "ceiling-ahead"         // a new leader writes at its predecessor's ceiling, in the future
 	ClosedIsFuture      Name = "closed-is-future"      // a closed timestamp without a later write counts as future
-	FeedWakeLost        Name = "feed-wake-lost"        // who waits for changes begins to wait after it has looked
+	FeedWakeLost        Name = "feed-wake-lost"        // a reader subscribes to wakeups only after it has read
 	FeedBufferGap       Name = "feed-buffer-gap"       // a subscriber is served from a shared buffer that begins after its position
-	FeedTimeCut         Name = "feed-time-cut"         // a feed goes on behind all changes of a time of which it has given a part
+	FeedTimeCut         Name = "feed-time-cut"         // a stream resumes after a timestamp that it has partly sent
 
 	ConsumerSkipsTakeover Name = "consumer-skips-takeover" // a worker reads all its slots from the position of the first
 )
 
-// What routers do with unique values.
+// Defects of unique constraints.
 const (
 	EvaluatedUnread  Name = "evaluated-unread"   // a commit does not validate the version from which its coordinator computed a write
 	UniqueUntaken    Name = "unique-untaken"     // a document is written without the entry of its value
-	UniqueKept       Name = "unique-kept"        // an entry is not given up with its value
-	UniqueGivenEarly Name = "unique-given-early" // an entry is given up before the write is decided
+	UniqueKept       Name = "unique-kept"        // an entry is not deleted with its value
+	UniqueGivenEarly Name = "unique-given-early" // an entry is deleted before the write is decided
 )
 
-// What queries answer.
+// Defects of query semantics.
 const (
 	QueryMissing     Name = "query-missing"      // a missing field is not null
 	QueryClasses     Name = "query-classes"      // $gt and the like compare values of different types
-	QueryOrder       Name = "query-order"        // maps are equal whatever the order of their fields
+	QueryOrder       Name = "query-order"        // objects are equal whatever the order of their fields
 	QueryArrayWhole  Name = "query-array-whole"  // an array is compared by its elements only
 	QueryNumberRound Name = "query-number-round" // numbers compare as doubles
 	QuerySortFirst   Name = "query-sort-first"   // an array is sorted by its first element
-	QueryShowsMore   Name = "query-shows-more"   // a projection shows values beside the maps that it looks into
+	QueryShowsMore   Name = "query-shows-more"   // a projection keeps scalars next to the objects that it descends into
 	UpdateWraps      Name = "update-wraps"       // $inc wraps around beyond 64 bits
 	UpdateSetBytes   Name = "update-set-bytes"   // $addToSet takes 1 and 1.0 for two values
 	UpdateFirst      Name = "update-first"       // a positional $ is always the first element
 )
 
-// What indexes answer.
+// Defects of indexes and descriptors.
 const (
-	IndexGoneKept      Name = "index-gone-kept"       // an entry stays when its document has the value no more
-	IndexStoredKept    Name = "index-stored-kept"     // an entry goes on storing fields as the document had them before
+	IndexGoneKept      Name = "index-gone-kept"       // an entry stays when its document no longer has the value
+	IndexStoredKept    Name = "index-stored-kept"     // an entry keeps the old values of its stored fields
 	TermsUnvalidated   Name = "terms-unvalidated"     // an optimistic search does not depend on its term statistics
 	PendingTimesUnseen Name = "pending-times-unseen"  // an uncommitted version conflicts with no search of an index by time
 	TotalOutdated      Name = "total-outdated"        // the number of documents with a term stays as it was first counted
@@ -349,21 +348,21 @@ const (
 	IndexBuildShort    Name = "index-build-short"     // a build ends before its last documents
 	IndexUsedEarly     Name = "index-used-early"      // queries use an index that is not built
 	IndexTimeless      Name = "index-timeless"        // a read at a time reads the index as it is now
-	UniqueUnheard      Name = "unique-unheard"        // writes that do not know a unique index are taken
-	UniqueUnread       Name = "unique-unread"         // a unique index is complete before old documents were looked at
-	ExpiryUnchecked    Name = "expiry-unchecked"      // a document expires also if it was written since
+	UniqueUnheard      Name = "unique-unheard"        // groups accept writes that do not know a unique index
+	UniqueUnread       Name = "unique-unread"         // a unique index is complete before old documents were checked
+	ExpiryUnchecked    Name = "expiry-unchecked"      // a TTL index deletes a document that was written since
 
 	GeoCoarseUnread Name = "geo-coarse-unread" // a query for an area misses shapes whose cells are larger than its own
 
 	RenameUnfenced Name = "rename-unfenced" // groups serve reads that were routed by a collection's old name
 	NameUnbound    Name = "name-unbound"    // a commit does not check that its names have kept their collections
 
-	DescriptorUnfenced    Name = "descriptor-unfenced"    // groups take writes that have not seen a change of the descriptor
+	DescriptorUnfenced    Name = "descriptor-unfenced"    // groups accept writes routed by an old descriptor
 	DescriptorUnconfirmed Name = "descriptor-unconfirmed" // a change of the descriptor is acknowledged before the groups have it
-	PolicyUnfenced        Name = "policy-unfenced"        // groups take writes that have not seen a change of a policy
+	PolicyUnfenced        Name = "policy-unfenced"        // groups accept writes routed by an old policy
 
 	GlobalUntaken          Name = "global-untaken"           // writes make no entries in global indexes
-	GlobalLookedOnce       Name = "global-looked-once"       // nobody asks whether the entries of a global index have changed
+	GlobalLookedOnce       Name = "global-looked-once"       // reads of a global index's entries are not validated
 	ReadSetLastOnly        Name = "read-set-last-only"       // an optimistic pipeline validates only its last find
 	JoinAtFirstClock       Name = "join-at-first-clock"      // a join reads at the timestamp of its first find
 	GlobalArraysSorted     Name = "global-arrays-sorted"     // a document with an array has entries in the order of its elements
@@ -371,7 +370,7 @@ const (
 	TargetStopsEarly       Name = "target-stops-early"       // the first candidates are taken for the result
 	TargetBeforeBuild      Name = "target-before-build"      // entries by value are read at a timestamp before their build
 	TargetUnvalidated      Name = "target-unvalidated"       // a commit does not depend on the entries by value that it has read
-	GlobalEndsEarly        Name = "global-ends-early"        // writes do not keep a dropped global index, which others may still read
+	GlobalEndsEarly        Name = "global-ends-early"        // writes skip a dropped global index that is still read
 	SpreadDeletesOnce      Name = "spread-deletes-once"      // during a spread, writes delete an entry only in its new bucket
 	SpreadUndrained        Name = "spread-undrained"         // a spread does not wait for the writes of its previous phase
 	BulkRepeated           Name = "bulk-repeated"            // a bulk transaction repeats writes that have a result
@@ -379,12 +378,12 @@ const (
 	PositionLearnedLate    Name = "position-learned-late"    // it is validated from a log index that is younger than the find
 )
 
-// What the planner makes of indexes.
+// Defects of the query planner.
 const (
 	PlanUnionShort    Name = "plan-union-short"    // of an $or only the first part is found
 	PlanBothShort     Name = "plan-both-short"     // of indexes that must agree the first is read only as far as documents are wanted
 	PlanRangeOpen     Name = "plan-range-open"     // two bounds of an array's field are taken together
-	PlanCoverWrites   Name = "plan-cover-writes"   // an entry answers though it does not tell how a value is written
+	PlanCoverWrites   Name = "plan-cover-writes"   // an entry covers a query although it lacks the value's exact type
 	PlanOrderCut      Name = "plan-order-cut"      // an index's order is taken for the sort's, whatever its traits
 	PlanCountsTwice   Name = "plan-counts-twice"   // a count takes each entry of a multikey index for a document
 	SkipSplitsTies    Name = "skip-splits-ties"    // a skip drops some documents with equal sort keys before it has seen all
@@ -392,35 +391,35 @@ const (
 	QueryBranchArray  Name = "query-branch-array"  // a long $or looks up its branches by the value of a field that is an array
 )
 
-// What transactions do. The rules are txn/DESIGN.md's.
+// Defects of the commit protocol. txn/DESIGN.md has the rules.
 const (
-	DecidedEarly        Name = "decided-early"        // home is asked to decide with the first yes
+	DecidedEarly        Name = "decided-early"        // Decide is sent after the first yes vote
 	CommitTooLow        Name = "commit-too-low"       // the commit timestamp is not the maximum of all votes
-	ResolvedEarly       Name = "resolved-early"       // participants are told "committed" before home has decided
-	ForgottenEarly      Name = "forgotten-early"      // home's record is dropped with the first confirmation
-	AbortedAlone        Name = "aborted-alone"        // recovery tells a participant "aborted" without asking home
-	ClockUnraised       Name = "clock-unraised"       // a participant's clock is not raised to C before the locks go
-	LocksUnlooked       Name = "locks-unlooked"       // what another has prepared does not keep a write away
+	ResolvedEarly       Name = "resolved-early"       // participants commit before the transaction is decided
+	ForgottenEarly      Name = "forgotten-early"      // the transaction record is deleted at the first confirmation
+	AbortedAlone        Name = "aborted-alone"        // recovery aborts a participant without its coordinator partition
+	ClockUnraised       Name = "clock-unraised"       // locks are released before the clock reaches the commit time
+	LocksUnlooked       Name = "locks-unlooked"       // a write ignores the locks of prepared transactions
 	ReadsUnlocked       Name = "reads-unlocked"       // what was read is not locked until the decision
 	ReadsUnvalidated    Name = "reads-unvalidated"    // a document that was read may have changed
-	AbsenceUnvalidated  Name = "absence-unvalidated"  // what was not there may have come
+	AbsenceUnvalidated  Name = "absence-unvalidated"  // a document that was absent may have been inserted
 	RangesUnvalidated   Name = "ranges-unvalidated"   // a range that was read may have changed
-	SearchesUnvalidated Name = "searches-unvalidated" // where an index was searched other documents may have come
+	SearchesUnvalidated Name = "searches-unvalidated" // a searched index range may have gained documents
 	SearchEndsWithIndex Name = "search-index-dropped" // the drop of an index unlocks what was searched in it
 	SearchesUnlocked    Name = "searches-unlocked"    // what a transaction has searched is not locked until the decision
-	AbortUnwritten      Name = "abort-unwritten"      // home says "aborted" without a tombstone
+	AbortUnwritten      Name = "abort-unwritten"      // the coordinator partition reports an abort without recording it
 	LatePrepare         Name = "late-prepare"         // a Prepare that comes after Done prepares again
 	CommitUnrecorded    Name = "commit-unrecorded"    // the request ID is not recorded with the decision
-	IntentsUnread       Name = "intents-unread"       // readers pass over what is about to be written
-	AskRaisesNothing    Name = "ask-raises-nothing"   // an ask does not keep the commit above the time read at
+	IntentsUnread       Name = "intents-unread"       // readers ignore intents
+	AskRaisesNothing    Name = "ask-raises-nothing"   // a push does not keep the commit above the read timestamp
 	NewestUnverified    Name = "newest-unverified"    // a read-only transaction is not verified
-	StageUncounted      Name = "stage-uncounted"      // committed when all have prepared but home
-	StagedAborted       Name = "staged-aborted"       // home aborts what it has staged without asking the participants
-	DenyUnwritten       Name = "deny-unwritten"       // a participant that has not prepared says it never will, and may
-	PollRaisesNothing   Name = "poll-raises-nothing"  // a participant that is asked does not prepare above the time read at
+	StageUncounted      Name = "stage-uncounted"      // a commit does not wait for the coordinator partition to stage
+	StagedAborted       Name = "staged-aborted"       // a staged transaction is aborted without polling participants
+	DenyUnwritten       Name = "deny-unwritten"       // a participant that was denied may still prepare
+	PollRaisesNothing   Name = "poll-raises-nothing"  // a polled participant may prepare below the read timestamp
 )
 
-// Defects of writes and feeds under an access policy.
+// Defects of writes and change streams under an access policy.
 const (
 	FeedShowsHidden     Name = "feed-shows-hidden"     // a feed's pre-image has the hidden fields
 	ReplaceErasesHidden Name = "replace-erases-hidden" // a write stores only the fields that its user sees
@@ -438,24 +437,24 @@ const (
 	BaseUnchecked        Name = "base-unchecked"         // the result of a hook replaces a version that the hook has not seen
 )
 
-// Millis is the wall clock, for mistakes in packages that must not know it.
+// Millis returns the wall clock time, for mutants in packages that must not read a clock.
 func Millis() int64 { return time.Now().UnixMilli() }
 
-// Once is true one time in n, by chance.
+// Once returns true with probability 1/n.
 func Once(n int) bool { return rand.IntN(n) == 0 }
 
-// What happens to partitions that move between shard groups.
+// Defects of partition moves.
 const (
-	MoveFenceServes     Name = "move-fence-serves"     // the source goes on serving what it has fenced
-	MoveChangesLost     Name = "move-changes-lost"     // what is written while rows are sent stays behind
-	MoveLargeBatchLost  Name = "move-large-batch"      // only the changes of a large batch stay behind
-	MoveIntentsLeft     Name = "move-intents-left"     // prepared transactions stay behind
-	MoveRequestsUnseen  Name = "move-requests-unseen"  // the target takes retries of what the source has done for new requests
-	MoveClockLeft       Name = "move-clock-left"       // the target writes below what the source has promised
+	MoveFenceServes     Name = "move-fence-serves"     // the source still serves a fenced partition
+	MoveChangesLost     Name = "move-changes-lost"     // writes during the copy do not reach the target
+	MoveLargeBatchLost  Name = "move-large-batch"      // only the changes of a large batch do not reach the target
+	MoveIntentsLeft     Name = "move-intents-left"     // prepared transactions do not reach the target
+	MoveRequestsUnseen  Name = "move-requests-unseen"  // the target reruns requests that the source has applied
+	MoveClockLeft       Name = "move-clock-left"       // the target writes below the source's closed timestamp
 	MoveIndexesUnkept   Name = "move-indexes-unkept"   // the target's indexes lack what has arrived
 	MoveUnfenceLate     Name = "move-unfence-late"     // the end of an older move opens what a newer one has fenced
 	MoveCommittedEarly  Name = "move-committed-early"  // a move is committed before the target has everything
-	MoveBesideSearch    Name = "move-beside-search"    // a transaction trusts an index search from before a partition came or went
+	MoveBesideSearch    Name = "move-beside-search"    // a transaction trusts an index search from before a move
 	MoveNotesOne        Name = "move-notes-one"        // only one of the partitions that leave together learns of writes
 	MoveDescriptorStale Name = "move-descriptor-stale" // a handover omits a descriptor that changed during the copy
 	MoveBesideScan      Name = "move-beside-scan"      // a partition leaves a group in which a scan is locked

@@ -2,8 +2,8 @@
 
 package mutant
 
-// Enabled says whether this program can be broken.
+// Enabled reports whether this build can activate a mutant.
 const Enabled = false
 
-// On is never so.
+// On is always false in this build.
 func On(Name) bool { return false }

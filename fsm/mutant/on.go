@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// Enabled says whether this program can be broken.
+// Enabled reports whether this build can activate a mutant.
 const Enabled = true
 
-// Variable names the mistake that this process makes.
+// Variable is the environment variable that names the active mutant.
 const Variable = "IDB_TEST_MUTANT"
 
 //go:embed mutant.go
@@ -27,5 +27,5 @@ var active = func() Name {
 	return n
 }()
 
-// On says whether this process makes that mistake.
+// On reports whether n is the active mutant.
 func On(n Name) bool { return n == active }

@@ -9,30 +9,30 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Options of a Balancer. Zero values are those of production.
+// Options configure a Balancer or a Grower. Zero values select the production defaults.
 type Options struct {
-	// Every is how often loads are asked for. Zero means 5s.
+	// Interval is how often reports are collected. Zero means 5s.
 	Every time.Duration
-	// Window is over what time loads are compared. Too short takes chance for a load; too long
-	// answers late. Zero means 30s.
+	// Window is the period over which loads are measured. Too short mistakes noise for load; too long reacts late.
+	// Zero means 30s.
 	Window time.Duration
-	// Busy is at how many reads and writes a second of an average shard group they count in full.
-	// With less, moving costs more than it brings. Zero means 50.
+	// BusyRate is the reads and writes per second of an average shard group at which requests get their full weight.
+	// Below it, moves cost more than they gain. Zero means 50.
 	Busy float64
-	// Documents and Bytes are with how many in an average shard group what is stored counts in
-	// full. Zero means 100,000, and 256 MiB.
+	// Documents and Bytes are the sizes of an average shard group at which stored data gets its full weight. Zero
+	// means 100,000 and 256 MiB.
 	Documents, Bytes float64
-	// Uneven is how uneven groups have to be before anything moves, and Better how much more even
-	// they have to get by it. Zero means 0.15 and 0.08.
+	// MinImbalance is the imbalance below which no partition moves. MinGain is the reduction of the imbalance that a
+	// proposal must predict. Zero means 0.15 and 0.08.
 	Uneven, Better float64
-	// Aim ends a proposal: groups that are so even are even enough. Zero means 0.04.
+	// TargetImbalance is the imbalance at which a proposal adds no more moves. Zero means 0.04.
 	Aim float64
-	// MaxMoves limits one proposal, and so the speed: the next one is made when this one is judged.
-	// Zero means 64.
+	// MaxMoves bounds the moves of one proposal. It also limits the rate of moves, because the next proposal waits
+	// for this one's verdict. Zero means 64.
 	MaxMoves int
-	// Regret is how long a partition does not go again where it did not help. Zero means 24h.
+	// UndoBackoff is how long a move that was undone is not proposed again. Zero means 24h.
 	Regret time.Duration
-	// LeadersRest is the time between two changes of where leaders should be. Zero means 1m.
+	// LeaderCooldown is the minimum time between two changes of the preferred leaders. Zero means 1m.
 	LeadersRest time.Duration
 	// GroupBytes is the size of an average shard group at which a Grower doubles their number. Smaller groups
 	// are rebuilt sooner, and more transactions span several. Zero means 16 GiB.
@@ -62,33 +62,53 @@ func set[T comparable](p *T, v T) {
 	}
 }
 
-// Balancer decides step by step. One node at a time has one that matters: the leader of the
-// placement group. What has to outlive it is in placement.Balance and in Hours.
+// Balancer evens out the load of shard groups. The node that leads the placement group runs it.
+//
+// Equal numbers of partitions do not mean equal loads. But a move copies a whole partition, and loads fluctuate, so
+// reacting to every difference would move data back and forth. The balancer therefore changes one thing at a time,
+// and measures its effect. Each Step adds the nodes' reports to the Meter, and then takes the first of these actions
+// that applies:
+//  1. Wait, if partitions or replicas are moving, or the measurements do not cover a window and all partitions.
+//  2. Propose other preferred leaders, at most once per Options.LeaderCooldown.
+//  3. Judge the last partition moves, one window after they have finished. They are undone if they gained less than a
+//     quarter of the prediction, unless most of the load has ended.
+//  4. Propose the move of one replica, to another zone or to an emptier node.
+//  5. Propose partition moves, if the imbalance has exceeded Options.MinImbalance for a whole window and the moves
+//     are predicted to reduce it by Options.MinGain.
+//
+// Invariants:
+//   - Step returns at most one command, and at most one proposal awaits its verdict.
+//   - A proposal carries its number and its epoch, so it takes effect at most once, and only on the map that it was
+//     planned for.
+//   - The gain is measured against the map without the moves, at the current loads. So a change of the workload is
+//     not attributed to the proposal.
+//   - A move that was undone is not repeated for Options.UndoBackoff, as long as the state retains its proposal.
+//   - Another node can take over at any time. The durable state is in placement.Balance and in the records of Hours.
 type Balancer struct {
 	o     Options
 	meter *Meter // nil: nothing is measured
-	Hours Hours  // of the places that requests came from
+	Hours Hours  // the history of the locations that requests came from
 
 	epoch  placement.Epoch
-	moved  time.Time // when the map last changed, or was seen to be about to
-	led    time.Time // when leaders were last changed
-	wanted time.Time // since when moves seem worth it; zero: they do not
-	uneven float64   // the groups, when they were last compared
+	moved  time.Time // when the epoch last changed, or a move was last in progress
+	led    time.Time // when a change of leaders was last proposed
+	wanted time.Time // since when moves have seemed worthwhile; zero: they do not
+	uneven float64   // at the last comparison
 }
 
-// New makes one.
+// New returns a Balancer without measurements.
 func New(o Options) *Balancer { return &Balancer{o: o.withDefaults()} }
 
-// Every is the time between two steps.
+// Interval returns the time between two calls of Step.
 func (b *Balancer) Every() time.Duration { return b.o.Every }
 
-// Wanted says that somebody wants loads to be compared.
+// Enabled reports whether loads must be measured, because the balancer is not off or leaders follow the load.
 func Wanted(v *placement.View) bool {
 	return v.Ready && v.Level >= placement.Level3 && (v.Balance.Mode != api.BalanceOff || v.Leaders == api.LeadersAuto)
 }
 
-// Step takes what the nodes reported now, and answers what to propose to the placement group, if
-// anything, and what people may know. clock is the time of day; now only measures.
+// Step processes one round of reports. It returns the command to propose to the placement group, or nil, and the
+// status for operators. clock is the wall clock time. now is used only to measure durations.
 func (b *Balancer) Step(now, clock time.Time, v *placement.View, reports []*Report) (*placement.Command, api.BalancerInfo) {
 	if !Wanted(v) {
 		b.meter, b.wanted = nil, time.Time{}
@@ -120,8 +140,8 @@ func (b *Balancer) Step(now, clock time.Time, v *placement.View, reports []*Repo
 	return command, info
 }
 
-// decide is one decision: what comes first keeps back what follows, so that only one thing changes
-// at a time and its effect can be seen.
+// decide returns the first action that applies, in the order that Balancer lists. Only one thing changes at a time,
+// so that its effect can be measured.
 func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load) (c *placement.Command, state string, would *api.ProposalInfo) {
 	switch {
 	case len(v.Moves) > 0:
@@ -173,7 +193,7 @@ func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load)
 	if b.wanted.IsZero() {
 		b.wanted = now
 	}
-	if now.Sub(b.wanted) < b.o.Window { // the loads of now are not yet those of the whole window
+	if now.Sub(b.wanted) < b.o.Window { // the imbalance has not lasted a whole window yet
 		return nil, fmt.Sprintf("checking whether the imbalance persists: %s", why), nil
 	}
 	start := &placement.StartMoves{}
@@ -188,8 +208,8 @@ func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load)
 
 func thousandths(v float64) uint64 { return uint64(max(0, 1000*v+0.5)) }
 
-// judge compares the groups with what they would be if the last proposal had not been carried out, by
-// the loads of now. open: it is too early.
+// judge returns the verdict on the last proposal. It compares the imbalance with that of the map without the
+// proposal's moves, at the current loads. open is set if other proposals must wait for the verdict.
 func (b *Balancer) judge(now time.Time, v *placement.View, x *problem, requests float64) (c *placement.Command, open bool) {
 	i := slices.IndexFunc(v.Balance.Proposals, func(p placement.Proposal) bool { return p.Verdict == placement.Measuring })
 	if i < 0 {
@@ -217,12 +237,12 @@ func (b *Balancer) judge(now time.Time, v *placement.View, x *problem, requests 
 	case 2*60*requests < float64(p.Requests):
 		verdict.Verdict = placement.Idle
 	case v.Balance.Mode != api.BalanceOn:
-		return nil, false // undoing moves partitions
+		return nil, false // an undo would move partitions
 	}
 	return &placement.Command{Judge: &verdict}, true
 }
 
-// regrets knows where partitions did not help.
+// bannedMoves returns a predicate for the moves that were undone within Options.UndoBackoff.
 func (b *Balancer) regrets(clock time.Time, v *placement.View) func(placement.PartitionID, placement.GroupID) bool {
 	bad := map[placement.MoveOrder]bool{}
 	for i := range v.Balance.Proposals {
@@ -256,7 +276,7 @@ func groupLoads(v *placement.View, loads []Load) []api.GroupLoad {
 	return out
 }
 
-// hot are documents with half as many reads and writes as an average group, or more.
+// hot returns the documents with at least half as many reads and writes as an average group.
 func (b *Balancer) hot(v *placement.View, loads []Load) (out []api.HotDocument) {
 	of := make(map[placement.GroupID]float64, len(v.Groups))
 	all := 0.0

@@ -11,7 +11,8 @@ import (
 const (
 	// busyApply is the share of its time from which a group's Apply, which is one goroutine, limits its writes.
 	busyApply = 0.8
-	// busyGroupsPerNode is up to how many groups a busy Apply adds. With more, the nodes are the limit.
+	// busyGroupsPerNode bounds the groups per node that a busy Apply leads to. Beyond it, the nodes are the
+	// bottleneck.
 	busyGroupsPerNode = 4
 )
 
@@ -31,11 +32,11 @@ type applySample struct {
 	total time.Duration
 }
 
-// NewGrower makes one.
+// NewGrower returns a Grower without measurements.
 func NewGrower(o Options) *Grower { return &Grower{o: o.withDefaults()} }
 
-// Step takes what the nodes reported now. It returns a command and its reason once the cluster has needed more
-// groups for a whole window, and nil otherwise.
+// Step processes one round of reports. It returns a command and its reason once the cluster has needed more groups
+// for a whole window, and nil otherwise.
 func (g *Grower) Step(now time.Time, v *placement.View, reports []*Report) (*placement.Command, string) {
 	groups, reason := g.needed(v, reports, g.busiest(now, reports))
 	if groups > len(v.Groups) {
@@ -94,7 +95,8 @@ func (g *Grower) needed(v *placement.View, reports []*Report, busiest float64) (
 	return have, ""
 }
 
-// buildsIndex reports whether a build is running. It uses the time that writes leave, so it says nothing of their load.
+// buildsIndex reports whether an index is being built. A build uses Apply's idle time, which then says nothing about
+// the write load.
 func buildsIndex(v *placement.View) bool {
 	for c := range v.Collections.Unsettled() {
 		if slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return len(x.Building) > 0 }) {

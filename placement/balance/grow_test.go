@@ -69,7 +69,7 @@ func TestGrower(t *testing.T) {
 	}
 }
 
-// A plan that arrives after an operator has fixed the number is refused.
+// A plan that arrives after an operator has fixed the number is rejected.
 func TestGrowAfterFixing(t *testing.T) {
 	x := newModel(t, 1, 3, 1, 31, Options{})
 	plan, err := x.m.View().PlanResize(2, nil)

@@ -12,25 +12,24 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Hours are where requests came from, by partition, for every hour of the last weeks. They say where
-// those of the coming hour will come from:
+// Hours is the history of request locations: for every hour of the last weeks, the requests per partition and
+// location. It has two predictors for the coming hour:
+//   - recent: the last hour
+//   - weekly: the same hour of the previous weeks
 //
-//	as in the last hour         what the last hour had
-//	as in the hours of the week  what the same hour of the weeks before had
-//
-// The second is used for a partition only if it would have put the partition's leader nearer during
-// the last week that was recorded: not everybody keeps hours.
+// A partition uses the weekly predictor only if that would have put its leader nearer during the last recorded week,
+// because not every workload has a weekly pattern.
 type Hours struct {
 	places []string
-	list   []hour // in the order of time, without those in which nothing was known
+	list   []hour // oldest first; hours without data are omitted
 
 	now     int64      // the hour that is being counted
-	running [][]uint64 // by place and partition, as Meter counts them, when it began
+	running [][]uint64 // the Meter's counters at the last call of observe
 	count   [][]float64
 
-	weekly   []bool // by partition: the hours of the week are the better guess
-	weeklyAt int64  // the hour in which that was found
-	ended    *hour  // the last one, until Record has taken it
+	weekly   []bool // by partition: the weekly predictor is better
+	weeklyAt int64  // the hour in which weekly was computed
+	ended    *hour  // the last finished hour, until Record returns it
 }
 
 type hour struct {
@@ -41,19 +40,19 @@ type hour struct {
 const (
 	week      = 7 * 24
 	keepHours = 3*week + 1
-	// leastHours are how many hours have to be compared before the week is believed, and muchBetter
-	// how much less far requests would have had to go.
+	// The weekly predictor is used if it was compared on at least minHours, and its cost was below maxCostRatio times
+	// that of the recent one.
 	leastHours = 24
 	muchBetter = 0.95
-	// maxHourly is how many partitions an hour is recorded of: those with the most requests.
+	// maxHourly bounds the partitions in the record of an hour. Those with the most requests are kept.
 	maxHourly = 4096
-	// maxKnownPlaces are those of all hours together.
+	// maxKnownLocations bounds the locations of all hours together.
 	maxKnownPlaces = 4 * MaxPlaces
 )
 
 func hourOf(clock time.Time) int64 { return clock.Unix() / 3600 }
 
-// note counts what the meter has counted.
+// observe adds the requests that the meter has counted since the last call.
 func (h *Hours) note(clock time.Time, m *Meter) {
 	at := hourOf(clock)
 	if at != h.now || h.running == nil {
@@ -62,7 +61,7 @@ func (h *Hours) note(clock time.Time, m *Meter) {
 	for i, name := range m.places {
 		to := h.place(name)
 		if to >= maxKnownPlaces {
-			continue // labels that changed again and again
+			continue // the nodes' labels have changed too often
 		}
 		for len(h.running) <= i {
 			h.running = append(h.running, make([]uint64, len(m.sizes)))
@@ -137,7 +136,7 @@ func (h *Hours) find(at int64) *hour {
 	return &h.list[i]
 }
 
-// seasonal is what the same hour of earlier weeks had, on average.
+// seasonal returns the sum of a partition's requests in the same hour of earlier weeks, by location.
 func (h *Hours) seasonal(p placement.PartitionID, at int64) []float64 {
 	var sum []float64
 	for t := at - week; t > at-keepHours; t -= week {
@@ -158,14 +157,14 @@ func plus(sum, n []float64, times float64, places int) []float64 {
 	return sum
 }
 
-// Likely is how many requests every partition will have from every place in the coming hour.
+// Predict returns the requests that each partition is expected to get from each location in the coming hour.
 func (h *Hours) Likely(clock time.Time) (places []string, likely map[placement.PartitionID][]float64) {
 	at := hourOf(clock)
 	if h.weeklyAt != at {
 		h.weeklyAt, h.weekly = at, h.compare()
 	}
 	likely = map[placement.PartitionID][]float64{}
-	// The last hour is what there is of this one, and of the one before as much as is missing.
+	// The last hour is the elapsed part of this one, plus the missing fraction of the previous one.
 	for p, n := range h.current().from {
 		likely[p] = plus(nil, n, 1, len(h.places))
 	}
@@ -186,8 +185,7 @@ func (h *Hours) Likely(clock time.Time) (places []string, likely map[placement.P
 	return h.places, likely
 }
 
-// compare says for which partitions the hours of the week would have been the better guess, in the
-// last week that was recorded.
+// compare reports for each partition whether the weekly predictor would have been better in the last recorded week.
 func (h *Hours) compare() []bool {
 	if len(h.list) < leastHours+1 {
 		return nil
@@ -224,10 +222,11 @@ func (h *Hours) compare() []bool {
 	return out
 }
 
-// Record is the last hour that has ended, as bytes to keep, once; nil: there is none. Nobody needs to
-// know where requests come from while there is one place.
+// Record returns the last finished hour for the caller to store, once. It returns nil if there is none, or if all
+// requests have come from one location.
 //
-//	| version u8 | hour uvarint | n uvarint, places | n uvarint, partitions: number uvarint, requests of each place uvarint |
+//	| version u8 | hour uvarint | n uvarint, locations |
+//	| n uvarint, partitions: number uvarint, requests of each location uvarint |
 func (h *Hours) Record() (name string, b []byte) {
 	x := h.ended
 	h.ended = nil
@@ -259,8 +258,8 @@ func (h *Hours) Record() (name string, b []byte) {
 	return HourName(x.at), b
 }
 
-// HourName names a recorded hour: names are in the order of time, and one is used again after the
-// hours that are kept.
+// HourName returns the name under which an hour is stored. The names form a ring of keepHours, so a new record
+// overwrites an expired one.
 func HourName(at int64) string { return fmt.Sprintf("hour-%03d", at%keepHours) }
 
 func total(n []float64) (sum float64) {
@@ -272,7 +271,7 @@ func total(n []float64) (sum float64) {
 
 const hourVersion = 1
 
-// Load takes a recorded hour back.
+// Load adds an hour that Record has encoded.
 func (h *Hours) Load(b []byte) error {
 	d := field.Reader{B: b}
 	if v := d.U8(); v != hourVersion && d.Err() == nil {

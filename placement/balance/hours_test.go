@@ -7,8 +7,9 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Three weeks of traffic. Partition 0 is asked from a by day and from b by night, partition 1 from
-// where it was asked the hour before, with changes at any time, and partition 2 always from b.
+// Three weeks of traffic. The requests of partition 0 come from a by day and from b by night. Those of partition 1
+// come from the same location as in the hour before, with changes at any time. Those of partition 2 always come from
+// b.
 func TestHours(t *testing.T) {
 	begin := time.Date(2026, 3, 2, 0, 0, 0, 0, time.UTC)
 	places := []string{"/a", "/b"}

@@ -10,15 +10,14 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// nearer is by what part of a group's requests times their distance the leader has to be nearer
-// before it is handed over.
+// minDistanceGain is how much a leadership transfer must reduce the mean distance of a group's requests.
 const nearer = 0.1
 
-// fewRequests are too few to follow, in an hour and for a group.
+// minRequests is the number of requests per hour below which a group's leader does not follow them.
 const fewRequests = 100
 
-// distance of two places: within a zone, a region, or between regions. They stand for round trips of
-// less than a millisecond, a few, and many.
+// distance returns the cost of a request between two locations. Its values stand for round trips of under a
+// millisecond within a zone, a few within a region, and many between regions.
 func distance(a, b string) float64 {
 	if a == b {
 		return 0
@@ -30,8 +29,8 @@ func distance(a, b string) float64 {
 	return 10
 }
 
-// leaders says who should lead every group, in their order, and why anything changes; "" if nothing
-// does. Where an operator wants the leaders is obeyed.
+// leaders returns the preferred leader of every group, in the order of v.Groups, and the reason for the change. The
+// reason is "" if nothing changes. It obeys the operator's leader policy and region.
 func (b *Balancer) leaders(clock time.Time, v *placement.View) (preferred []placement.NodeID, why string) {
 	groups := v.Electable(v.Groups, v.LeaderRegion)
 	if v.LeaderRegion != "" && slices.ContainsFunc(groups, func(g placement.Group) bool { return !g.Has(g.Preferred) }) {
@@ -50,7 +49,7 @@ func (b *Balancer) leaders(clock time.Time, v *placement.View) (preferred []plac
 	}
 	most, nodes := leads(now)
 	if fewest := (len(now) + len(replicas) - 1) / len(replicas); v.Leaders == api.LeadersSpread && most <= fewest || nodes == 1 {
-		return nil, "" // it cannot be better
+		return nil, "" // already optimal
 	}
 	preferred = placement.PlanLeaders(groups, v.Leaders)
 	planned, fewer := leads(preferred)
@@ -63,7 +62,7 @@ func (b *Balancer) leaders(clock time.Time, v *placement.View) (preferred []plac
 	return nil, ""
 }
 
-// leads is how many groups the node leads that leads most, and how many nodes lead any.
+// leads returns the most groups that one node leads, and the number of nodes that lead any.
 func leads(of []placement.NodeID) (most, nodes int) {
 	n := map[placement.NodeID]int{}
 	for _, id := range of {
@@ -73,8 +72,8 @@ func leads(of []placement.NodeID) (most, nodes int) {
 	return most, len(n)
 }
 
-// follow puts every leader where the group's requests of the coming hour are likely to come from, and
-// spreads leaders over nodes that are equally near.
+// followLoad puts every leader near the predicted origin of its group's requests in the coming hour. It spreads the
+// leaders over nodes that are equally near.
 func (b *Balancer) follow(clock time.Time, v *placement.View, groups []placement.Group) (preferred []placement.NodeID, why string) {
 	places, likely := b.Hours.Likely(clock)
 	where := make(map[placement.NodeID]string, len(v.Nodes))
@@ -82,7 +81,7 @@ func (b *Balancer) follow(clock time.Time, v *placement.View, groups []placement
 		where[v.Nodes[i].ID] = PlaceOf(&v.Nodes[i])
 	}
 	from := make(map[placement.GroupID][]float64, len(v.Groups))
-	for p, g := range v.Owners { // in order, so that sums are the same every time
+	for p, g := range v.Owners { // in order, so that the floating-point sums are deterministic
 		n := likely[placement.PartitionID(p)]
 		if n == nil {
 			continue
@@ -148,7 +147,7 @@ func (b *Balancer) follow(clock time.Time, v *placement.View, groups []placement
 	return preferred, "leaders follow the load: " + example
 }
 
-// best is the place to lead from for these requests.
+// best returns the leader location with the lowest cost for these requests.
 func best(places []string, from []float64) int {
 	least, at := -1.0, 0
 	for i := range places {
@@ -159,7 +158,7 @@ func best(places []string, from []float64) int {
 	return at
 }
 
-// cost is how far requests have to go to a leader at a place, all together.
+// cost returns the total distance of the requests to a leader at a location.
 func cost(places []string, from []float64, at int) (sum float64) {
 	for i, n := range from {
 		if n > 0 {

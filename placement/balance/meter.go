@@ -7,18 +7,18 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Meter makes rates of what nodes count. It keeps the sums of the last window:
+// Meter computes rates from the nodes' cumulative counters. It keeps the sums of the last window:
 //
-//	sum of all nodes' counters   Take … Take … Take … Take
-//	                             └───── window ──────────┘  the difference is the load
+//	sum of all nodes' counters   Add … Add … Add … Add
+//	                             └───── window ──────┘  the difference is the load
 type Meter struct {
 	window time.Duration
-	nodes  map[placement.NodeID]*Report // the last of each
+	nodes  map[placement.NodeID]*Report // the last report of each node
 	sum    sample
-	past   []sample // in the order of time; the first is the window's begin
+	past   []sample // oldest first; the first is the start of the window
 	sizes  []size   // by partition
 	places []string
-	from   [][]uint64 // requests by place and partition, since the last Origins
+	from   [][]uint64 // cumulative requests, by location and partition
 }
 
 type sample struct {
@@ -28,10 +28,10 @@ type sample struct {
 
 type size struct {
 	documents, bytes uint64
-	led              bool // somebody has said it in the last round
+	led              bool // a leader has reported it in the last round
 }
 
-// NewMeter makes one for a cluster of so many partitions.
+// NewMeter returns a Meter for a cluster with that many partitions.
 func NewMeter(partitions int, window time.Duration) *Meter {
 	return &Meter{
 		window: window, nodes: map[placement.NodeID]*Report{},
@@ -39,8 +39,8 @@ func NewMeter(partitions int, window time.Duration) *Meter {
 	}
 }
 
-// Take takes the reports of one moment. What a node has counted before its first report is not
-// known to belong to the window.
+// Add adds one round of reports. A node's first report is only a baseline, because its counts may be from before the
+// window.
 func (m *Meter) Take(now time.Time, reports []*Report) {
 	for i := range m.sizes {
 		m.sizes[i].led = false
@@ -106,19 +106,19 @@ func (m *Meter) place(name string) int {
 	return len(m.places) - 1
 }
 
-// Full says that the loads are those of a whole window.
+// Full reports whether the samples cover a whole window, within a tenth.
 func (m *Meter) Full() bool {
 	n := len(m.past)
 	return n > 1 && m.past[n-1].at.Sub(m.past[0].at) >= m.window*9/10
 }
 
-// Led says that the leader of every partition was heard.
+// HasAllSizes reports whether the leader of every partition has reported its size in the last round.
 func (m *Meter) Led() bool { return !slices.ContainsFunc(m.sizes, func(s size) bool { return !s.led }) }
 
-// Load is what one partition, or one shard group, carries.
+// Load is the size and the request rate of a partition or a shard group.
 type Load struct {
 	Documents, Bytes float64
-	Reads, Writes    float64 // a second
+	Reads, Writes    float64 // per second
 }
 
 func (l *Load) add(m *Load) {
@@ -128,7 +128,7 @@ func (l *Load) add(m *Load) {
 	l.Writes += m.Writes
 }
 
-// Loads are those of all partitions.
+// Loads returns the load of every partition.
 func (m *Meter) Loads() []Load {
 	loads := make([]Load, len(m.sizes))
 	for p, s := range m.sizes {
@@ -148,7 +148,7 @@ func (m *Meter) Loads() []Load {
 	return loads
 }
 
-// Hot are the documents that the last reports name, and the rate of each.
+// hot returns the hot documents of the last reports, and the request rate of each.
 func (m *Meter) hot() (out []Hot, rates []float64) {
 	n := len(m.past)
 	if n < 2 {
@@ -156,7 +156,7 @@ func (m *Meter) hot() (out []Hot, rates []float64) {
 	}
 	loads := m.Loads()
 	for _, r := range m.nodes {
-		all := 0.0 // of the node
+		all := 0.0 // the node's request rate
 		for i := range r.Partitions {
 			if s := &r.Partitions[i]; s.Led && int(s.Partition) < len(loads) {
 				all += loads[s.Partition].Reads + loads[s.Partition].Writes

@@ -135,7 +135,7 @@ func (x *model) reports() (out []*Report) {
 // places are where clients of the model can be.
 var places = []string{"/a", "/b", "/c"}
 
-// serve has the leaders serve what clients ask for in such a time.
+// serve makes the leaders serve the clients' requests of a period.
 func (x *model) serve(d time.Duration) {
 	v := x.m.View()
 	for p, g := range v.Owners {

@@ -9,9 +9,9 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// What is evened out. The load of a partition in each is its share of the average group's.
+// The dimensions that are balanced. In each, a partition's load is a fraction of the average group's.
 const (
-	byRequests = iota // reads and writes, by the work that they are
+	byRequests = iota // reads and writes, weighted by Load.work
 	byDocuments
 	byBytes
 	dimensions
@@ -21,12 +21,11 @@ var dimensionNames = [dimensions]string{"reads and writes", "documents", "bytes"
 
 type shares [dimensions]float64
 
-// problem is a map with its loads.
+// problem is a placement map with its loads.
 //
-// Groups are uneven in a dimension by how much the one with the least has less than the one with the
-// most: 0 is even, 1 is nothing beside something. How uneven the map is, is the mean of the
-// dimensions, by their weights. The weights say what matters now: in a busy cluster reads and writes,
-// and in an idle one what is stored, if that is much.
+// The imbalance of a dimension is (most - least) / most, over the loads of the groups. It is 0 if all are equal, and
+// 1 if one has no load. The imbalance of the map is the weighted sum of the dimensions. In a busy cluster, requests
+// have most of the weight. In an idle one, stored data has it, if there is enough.
 type problem struct {
 	weight shares
 	load   []shares          // by partition
@@ -36,12 +35,12 @@ type problem struct {
 	held   [][]int           // by group: its partitions
 }
 
-// writeWork is how many reads are as much work as a write: every replica does it, and syncs.
+// writeWork is the cost of a write, in reads. Every replica applies a write, and syncs it.
 const writeWork = 4
 
 func (l *Load) work() float64 { return l.Reads + writeWork*l.Writes }
 
-// newProblem weighs the loads of a map. requests are all reads and writes of a second.
+// newProblem weighs the loads of a map. requests is the total of reads and writes per second.
 func newProblem(o *Options, groups []placement.Group, owners []placement.GroupID, loads []Load) (x *problem, requests float64) {
 	x = &problem{groups: groups, owner: make([]int, len(owners)), load: make([]shares, len(owners))}
 	var all Load
@@ -71,10 +70,10 @@ func newProblem(o *Options, groups []placement.Group, owners []placement.GroupID
 	return x, requests
 }
 
-// storedBeside is the weight of what is stored beside that of a busy cluster's requests.
+// storageWeight is the weight of stored data in a busy cluster. Requests have the rest.
 const storedBeside = 0.1
 
-// place adds the loads up.
+// sumLoads computes sum and held from owner.
 func (x *problem) place() {
 	x.sum, x.held = make([]shares, len(x.groups)), make([][]int, len(x.groups))
 	for p, g := range x.owner {
@@ -85,7 +84,7 @@ func (x *problem) place() {
 	}
 }
 
-// uneven is how uneven the map is in each dimension, and all in all.
+// imbalance returns the imbalance of each dimension, and their weighted sum.
 func (x *problem) uneven() (by shares, all float64) {
 	for d := range by {
 		least, most := math.Inf(1), 0.0
@@ -100,8 +99,7 @@ func (x *problem) uneven() (by shares, all float64) {
 	return by, all
 }
 
-// gain is by how much a move brings the groups nearer to the average: the sum of squared distances
-// falls by it.
+// gain returns how much a move reduces the weighted sum of the groups' squared deviations from the average.
 func (x *problem) gain(p, to int) (gain float64) {
 	from := x.owner[p]
 	for d, l := range x.load[p] {
@@ -121,8 +119,8 @@ func (x *problem) move(p, to int) {
 	x.owner[p] = to
 }
 
-// ends are the groups with the most or the least of something that counts. Looking only at these keeps
-// the work for a move independent of the number of groups.
+// extremes returns the groups with the highest or the lowest load in a dimension that has weight. Considering only
+// these keeps the number of candidate moves independent of the number of groups.
 func (x *problem) ends(least bool) (out []int) {
 	const each = 3
 	order := make([]int, len(x.groups))
@@ -146,14 +144,14 @@ func (x *problem) ends(least bool) (out []int) {
 }
 
 const (
-	// leastGain is the least that a single move has to bring, as problem.gain has it.
+	// minMoveGain is the lowest problem.gain for which a partition moves.
 	leastGain = 0.0002
 	// maxBytes limits one proposal. A larger partition moves alone.
 	maxBytes = 4 << 30
 )
 
-// solve moves partitions, the one first that helps most, until the map is as even as o.Aim has it, or
-// no move helps much, or the limits of a proposal are reached.
+// solve greedily applies the move with the highest gain. It stops at o.TargetImbalance, when no move gains
+// minMoveGain, or at the limits of a proposal.
 func (x *problem) solve(o *Options, loads []Load, banned func(placement.PartitionID, placement.GroupID) bool) (moves []placement.ProposedMove) {
 	moved := map[int]bool{}
 	bytes := 0.0
@@ -189,7 +187,7 @@ func (x *problem) solve(o *Options, loads []Load, banned func(placement.Partitio
 	return moves
 }
 
-// reason says what is uneven, in the dimension that counts most.
+// reason describes the dimension that contributes most to the imbalance.
 func (x *problem) reason() string {
 	by, _ := x.uneven()
 	worst := 0

@@ -10,12 +10,12 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Report is what one node says about the partitions that it has served since it started.
+// Report has one node's counters for the partitions that it has served since it started.
 type Report struct {
 	Node placement.NodeID
-	// Start tells one process of the node from the next: the counters begin anew with it.
+	// Start identifies the node's process. The counters restart from zero when it changes.
 	Start      uint64
-	Places     []string // regions and zones that requests came from, as PlaceOf has them
+	Places     []string // where requests came from, in the form of LocationOf
 	Partitions []Served // in order
 	Hot        []Hot
 	Applying   []Applying // of the groups that it leads; only in a cluster with AutoGroups
@@ -27,18 +27,18 @@ type Applying struct {
 	Total time.Duration
 }
 
-// Served is one partition. The node's counters go on if another one leads the group.
+// PartitionStats has one node's counters for a partition. The node keeps them when it loses the leadership.
 type Served struct {
 	Partition placement.PartitionID
-	Led       bool // the node leads the group now, and says how large the partition is
+	Led       bool // the node leads the group now, and reports Documents and Bytes
 	Documents uint64
 	Bytes     uint64
 	Reads     uint64 // of documents, since Start
 	Writes    uint64
-	From      []uint64 // of both, those whose place is known, in the order of Places
+	From      []uint64 // the reads and writes from each of Report.Locations
 }
 
-// Hot is a document that many requests were for lately.
+// Hot is a document that has recently received many requests.
 type Hot struct {
 	Partition  placement.PartitionID
 	Collection placement.CollectionID
@@ -46,7 +46,7 @@ type Hot struct {
 	Share      uint64 // of the node's reads and writes, in thousandths
 }
 
-// PlaceOf is where a node is.
+// LocationOf returns "region/zone" of a node, or "" if it has neither.
 func PlaceOf(n *placement.Node) string {
 	if n.Region == "" && n.Zone == "" {
 		return ""
@@ -64,10 +64,11 @@ const (
 
 const reportVersion = 1
 
-// Append appends the report's bytes:
+// Append appends the report's encoding:
 //
-//	| version u8 | start u64 | n uvarint, places | n uvarint, partitions | n uvarint, hot documents |
-//	partition | distance to the last one uvarint | led u8 | documents, bytes, reads, writes uvarint | from, one for each place |
+//	| version u8 | start u64 | n uvarint, locations | n uvarint, partitions | n uvarint, hot documents |
+//	partition: | delta to the previous one uvarint | led u8 | documents, bytes, reads, writes uvarint |
+//	           | from, one for each location |
 //
 // Unless Applying is empty, it follows: | n uvarint | (group, microseconds uvarint) … |
 func (r *Report) Append(b []byte) []byte {
@@ -116,7 +117,7 @@ func (r *Report) Append(b []byte) []byte {
 	return b
 }
 
-// ReadReport reads them. Who asked knows the node.
+// ReadReport decodes the report of a node. The encoding omits the node, which the requester knows.
 func ReadReport(node placement.NodeID, b []byte) (*Report, error) {
 	d := field.Reader{B: b}
 	r := &Report{Node: node}
