@@ -136,13 +136,18 @@ func (h *Hours) find(at int64) *hour {
 	return &h.list[i]
 }
 
-// seasonal returns the sum of a partition's requests in the same hour of earlier weeks, by location.
+// seasonal returns the average of a partition's requests in the same hour of earlier weeks, by location.
 func (h *Hours) seasonal(p placement.PartitionID, at int64) []float64 {
 	var sum []float64
+	weeks := 0.0
 	for t := at - week; t > at-keepHours; t -= week {
 		if x := h.find(t); x != nil && x.from[p] != nil {
 			sum = plus(sum, x.from[p], 1, len(h.places))
+			weeks++
 		}
+	}
+	for i := range sum {
+		sum[i] /= weeks
 	}
 	return sum
 }

@@ -75,6 +75,14 @@ func TestHours(t *testing.T) {
 		t.Errorf("where no week is like another, the last hour is the better guess, and the guess was wrong %d times", wrong[1])
 	}
 
+	// All partitions have the same rate, whichever predictor they use.
+	_, likely := h.Likely(begin.Add(3 * week * time.Hour))
+	for p, n := range likely {
+		if total(n) < 1600 || total(n) > 2000 { // the first report was only a baseline
+			t.Errorf("partition %d has 2,000 requests an hour, and %v are predicted", p, n)
+		}
+	}
+
 	// Another node goes on with what was recorded.
 	var other Hours
 	for _, b := range kept {
