@@ -103,6 +103,10 @@ func (c *AgeAudit) fields(f *codec) { number(f, &c.Elapsed) }
 // hour.
 const maxMoments = 64
 
+// auditMarkersPerAge is how many markers within the maximum age are retained, from Level5 on. A new marker replaces
+// the last one if that is closer to its predecessor. Otherwise hourly markers would be evicted before they expire.
+const auditMarkersPerAge = 32
+
 type nodeBatch struct {
 	node  NodeID
 	batch uint64
@@ -147,12 +151,19 @@ func (l *auditLog) removeFirst() bool {
 
 // expire adds a time marker, and removes the records that have reached the maximum age. A late command from a deposed
 // leader has no effect.
-func (l *auditLog) grow(c *AgeAudit, s *api.Settings) {
+func (l *auditLog) grow(c *AgeAudit, s *State) {
 	if c.Elapsed <= l.elapsed() {
 		return
 	}
-	moments := append(slices.Clone(l.moments), auditMoment{c.Elapsed, l.head.Number})
-	_, age := s.AuditLimits()
+	_, age := s.Settings.AuditLimits()
+	moments := slices.Clone(l.moments)
+	if n := len(moments); s.Level >= Level5 && n >= 2 {
+		gap := moments[n-1].elapsed - moments[n-2].elapsed
+		if gap < uint64(age/time.Second)/auditMarkersPerAge {
+			moments = moments[:n-1]
+		}
+	}
+	moments = append(moments, auditMoment{c.Elapsed, l.head.Number})
 	past := 0 // markers that have reached the maximum age
 	for past < len(moments) && moments[past].elapsed+uint64(age/time.Second) <= c.Elapsed {
 		past++

@@ -231,3 +231,26 @@ func TestKeyCommandBelowLevel4(t *testing.T) {
 		t.Errorf("level %d, %+v, audit log %q", c.Requires(), result, log)
 	}
 }
+
+// The leader adds a time marker every hour, so the default age spans far more of them than are kept.
+func TestAuditRetentionOfMonths(t *testing.T) {
+	const hour, days = 3600, 90
+	r := &auditRig{t: t, m: NewMachine()}
+	r.do(Command{InitCluster: &InitCluster{
+		ClusterID: "c", Members: []NodeID{"n1"}, Nodes: []Node{{ID: "n1", Level: Level5}},
+		Groups: []Group{{ID: 1, Replicas: []NodeID{"n1"}}}, Owners: []GroupID{1},
+	}})
+	for level := Level2; level <= Level5; level++ {
+		r.do(Command{Raise: &Raise{To: level}})
+	}
+	for now := range uint64(3 * days * 24) {
+		if now%24 == 0 {
+			r.do(Command{Record: &Record{Node: "n1", Batch: now + 1, Records: []audit.Record{{Detail: "daily"}}}})
+		}
+		r.do(Command{AgeAudit: &AgeAudit{(now + 1) * hour}})
+		kept, written := len(r.m.audit.list), int(now/24)+1
+		if kept < min(written, days) || kept > days+4 {
+			t.Fatalf("after %d hours, %d daily records are kept", now, kept)
+		}
+	}
+}

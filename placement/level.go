@@ -56,6 +56,7 @@ const (
 	// An erasure ends older transactions (erasure.go). Several drops can be one change (dropall.go).
 	// A transaction's scan has one participant in each shard group (txn.Range.Group), and may have a filter.
 	// Users and roles have what MongoDB's need (mongoaccess.go).
+	// The placement group's audit records also expire if their maximum age is above 64 hours (audit.go).
 	// Top-level field names can begin with $, a unique index takes larger arrays, and a time series sorts the fields
 	// of its metaField (timeseries.go).
 	Level5 Level = 5

@@ -125,7 +125,7 @@ func (m *Machine) step(s *State, c *Command) *Result {
 		return &Result{}
 	}
 	if c.AgeAudit != nil {
-		m.audit.grow(c.AgeAudit, &s.Settings)
+		m.audit.grow(c.AgeAudit, s)
 		return &Result{}
 	}
 	auditedAll := s.Settings.AuditAll
