@@ -35,17 +35,18 @@ func (c orderedCluster) writeAtRandom(random *rand.Rand) uint64 {
 	if random.IntN(2) == 0 {
 		return c.One("n1", "log", put()).Time
 	}
-	tx := c.session(1).Begin(session.Options{})
-	for range 3 {
-		if _, err := tx.Write(c.t.Context(), "log", put()); err != nil {
-			c.t.Fatal(err)
-		}
-	}
-	reply, err := tx.Commit(c.t.Context())
+	// The previous transaction may still hold its locks, and this younger one then has to run again.
+	items := []api.WriteItem{put(), put(), put()}
+	var last *session.Tx
+	err := c.session(1).Transact(c.t.Context(), session.Options{}, func(tx *session.Tx) error {
+		last = tx
+		_, err := tx.Write(c.t.Context(), "log", items...)
+		return err
+	})
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return reply.Time
+	return last.Result().Time
 }
 
 // With any index and any form of a time, a query returns what a collection scan returns for the date.
