@@ -16,11 +16,14 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Apply runs committed entries, in order, as one storage batch (more if one of
-// them collects garbage). There is one set of results per entry; it is nil for
-// an entry at or below Applied, which was run before. An error halts the
-// machine: nothing of the call's unfinished part was kept, and the replica
-// must stop.
+// Apply runs committed entries in order, and returns one list of results for each. The list is nil for an entry at or
+// below Applied, which is skipped.
+//
+// The entries normally share one storage batch. A batch ends early at a checkpoint, at maxBatch, and around an entry
+// whose result depends on the stored rows (see applier.run). Machine describes the order in which a batch is
+// published.
+//
+// An error halts the state machine. The uncommitted batch is discarded, and the replica must stop.
 func (m *Machine) Apply(entries []Entry) ([][]Result, error) {
 	m.applyMu.Lock()
 	defer m.applyMu.Unlock()
@@ -39,52 +42,50 @@ func (m *Machine) Apply(entries []Entry) ([][]Result, error) {
 	return results, nil
 }
 
-// Bounds of what Apply holds in memory.
+// Limits on the memory that Apply uses.
 const (
-	// maxBatch is how large a storage batch may be before it is committed at the
-	// end of an entry.
+	// maxBatch is the size at which a storage batch is committed, at the end of the current entry.
 	maxBatch = 32 << 20
-	// maxMade is how many bytes of documents the commands of one entry may make
-	// out of stored ones: a command of a hundred bytes can make a document of
-	// 16 MiB, and an entry has 256 commands. The last one may pass it. It is
-	// also how much one transaction may write in one entry.
+	// maxDerivedBytes limits the size of the documents that the commands of one entry derive from stored documents. A
+	// command of a hundred bytes can produce a document of 16 MiB, and an entry has 256 commands. The last admitted
+	// command may exceed the limit. It also limits what one transaction may write in one entry.
 	maxMade = 64 << 20
 )
 
-// crowded says that the entry's commands have made so much that no other may make
-// a document out of a stored one. It is done when it is sent again.
+// overBudget reports whether the entry has reached maxDerivedBytes. Further commands that derive documents are
+// rejected, and can be retried.
 func (a *applier) crowded() bool { return a.made >= maxMade }
 
 const crowdedDetail = "other writes of the same moment make large documents (retry)"
 
-// makes counts what a command has made.
+// addDerived charges the size of a derived document to the entry.
 func (a *applier) makes(bytes int) {
 	if a.level() >= placement.Level2 {
 		a.made += bytes
 	}
 }
 
-// scratch is memory that one applier after the other uses.
+// scratch holds the buffers and maps that successive appliers reuse.
 type scratch struct {
 	docs     map[string]pending
 	requests map[requestKey][]byte
 	dirty    map[countKey]counts
-	touched  []countKey                          // by the entry; not in order
-	ripe     map[countKey]hlc.Timestamp          // see Machine.ripe
+	touched  []countKey                          // changed by the entry; unordered
+	ripe     map[countKey]hlc.Timestamp          // see Machine.garbageAt
 	late     map[placement.IndexID]hlc.Timestamp // see Machine.entriesLate
 	gone     map[string]struct{}                 // keys of the versions that Collect has removed
-	changes  []lockChange                        // of the machine's table, for readers
-	records  []byte                              // what happened to transactions' records in the entry, as in the tail's row
+	changes  []lockChange                        // lock table changes that are not published yet
+	records  []byte                              // the entry's transaction records, encoded as in its metadata row
 	key      []byte
 	key2     []byte
 	row      []byte
 	old      []byte // body of a version that is replaced
 	body     []byte // body of the version that current has found last
-	keys     []byte // of docs
+	keys     []byte // backing memory of the keys of docs
 	room     keysRoom
 	written  rowKeys // documents and index entries; see Machine.written
-	points   rowKeys // the documents' keys in these entries; see memoryOfKeys
-	auditRow []byte  // audit records on their way to a row
+	points   rowKeys // the index keys of these entries; see keycache.go
+	auditRow []byte  // audit records that are not written yet
 
 	provenance []byte // of the version that is being installed
 }
@@ -98,8 +99,8 @@ func (s *scratch) makeMaps() {
 	s.gone = map[string]struct{}{}
 }
 
-// clear empties the maps. Emptying one takes time by what it ever held, so
-// after a large batch they are made anew.
+// clear resets the scratch state. Clearing a map takes time proportional to its capacity, so the maps are reallocated
+// after a large batch.
 func (s *scratch) clear() {
 	s.written.clear()
 	s.points.clear()
@@ -121,56 +122,55 @@ func (s *scratch) clear() {
 	clear(s.gone)
 }
 
-// pending is a document as the batch has made it. The newest version is all
-// that most commands ask for; only restore looks at the rest.
+// pending holds the versions of a document that the batch has written. Most commands need only the newest one.
 type pending struct {
 	newest mvcc.Row
 	older  []mvcc.Row // written by this batch too, oldest first
 }
 
-// requestKey is a request's key in a map: partition, time, random.
+// requestKey identifies a request in a partition: partition, time, random.
 type requestKey [4 + 8 + 16]byte
 
-// applier runs entries against the state before them and what it has changed
-// so far. It works on copies of what readers see, until commit.
+// applier runs entries against the committed state, overlaid with the changes of the open batch. It modifies only
+// copies of the state that readers see, and commit publishes them.
 type applier struct {
 	*scratch
 	m       *Machine
 	meta    meta
 	view    *view
-	forked  bool // view is a copy already
+	forked  bool // view is a private copy
 	rebound bool // the batch has changed a collection's bound
 
 	reader *mvcc.Reader        // the state at the last commit; opened when needed
-	absent map[string]struct{} // keys of documents that, by an intent, had no row at the last commit
+	absent map[string]struct{} // keys of documents that an intent has shown to have no committed row
 	batch  *mvcc.Batch
-	dirtyB bool // the batch holds something
+	dirtyB bool // there is something to commit
 
 	digest     xxhash.Digest
-	answers    []txn.Answer // what transactions' results point to
-	freed      uint64       // what was removed in ranges, about, in bytes
-	made       int          // bytes of the documents that the entry's commands have made out of stored ones
-	madeBefore int          // the same when the transaction under way began
+	answers    []txn.Answer // backing memory of Result.Txn
+	freed      uint64       // estimated bytes removed by range deletions
+	made       int          // charged to the entry; see maxDerivedBytes
+	madeBefore int          // derivedBytes when the current transaction began
 	size       int
 
-	tailStart    int // where the entry's answers begin in the machine's tail
-	changesStart int // and its changes
-	answered     int // how many there are
-	recorded     int // how many things are in records
+	tailStart    int // offset of the entry's results in Machine.metadata
+	changesStart int // offset of the entry's changes there
+	answered     int // results that the entry has stored
+	recorded     int // items in records
 
 	audit      auditState
 	auditFirst uint64 // number of the first record in auditRow
 	auditMoved bool   // the entry has changed audit
 
-	sealed bool // the batch seals the tail
+	sealed bool // the batch contains a checkpoint
 
-	// Of partitions that move.
-	imported bool // the entry has brought rows, or the end of them
-	fenced   bool // the entry has ended an ownership: the rows are not complete before its end
-	sealNow  bool // the entry seals the tail whatever is in it
-	moved    bool // the batch changes what the group owns
+	// State of partition moves.
+	imported bool // the entry has imported rows, or finished an import
+	fenced   bool // the entry has fenced a partition, whose rows are complete only after it
+	sealNow  bool // the entry is a checkpoint regardless of the thresholds
+	moved    bool // the batch changes which partitions the group owns
 
-	commands int  // of the entry
+	commands int  // number of commands in the entry
 	erased   bool // the batch removes versions above the horizon
 }
 
@@ -207,10 +207,9 @@ func (a *applier) run(entries []Entry, results [][]Result) error {
 		if err != nil {
 			return fmt.Errorf("entry %d: %w", e.Index, err)
 		}
-		// What Collect removes depends on what is stored: the state at the end
-		// of the entry before, however many entries this call brought. A Mark
-		// looks at the state at the end of its own. So such an entry is committed
-		// alone.
+		// Some commands, such as Collect, read the stored rows as of the end of the preceding entry, and a Mark
+		// captures them at the end of its own entry. Such an entry gets its own batch, so that its result does not
+		// depend on how entries are grouped into calls.
 		alone, mark := false, false
 		for c := range commands {
 			alone = alone || commands[c].Collect != nil || commands[c].Mark != nil || commands[c].BuildIndex != nil || commands[c].Move.alone() || commands[c].TrimAudit != nil || commands[c].Erase != nil
@@ -235,7 +234,7 @@ func (a *applier) run(entries []Entry, results [][]Result) error {
 				if err := a.moveRows(m, &results[i][c]); err != nil {
 					return fmt.Errorf("entry %d, command %d: %w", e.Index, c, err)
 				}
-				a.written.unlist() // nor what arrives
+				a.written.unlist() // no query reads an arriving partition
 			}
 		}
 		for c := range commands {
@@ -260,8 +259,8 @@ func (a *applier) run(entries []Entry, results [][]Result) error {
 	return nil
 }
 
-// advance ends an entry. One without commands does not count in the digest.
-// With a mark, all that is in tails is to lie in rows of its own.
+// advance ends an entry and writes its metadata. An entry without commands does not change the digest. An entry with
+// a Mark is a checkpoint, so that the consistency check finds everything in per-partition rows.
 func (a *applier) advance(e *Entry, mark bool) error {
 	a.meta.before, a.meta.applied, a.meta.term = a.meta.applied, e.Index, e.Term
 	a.m.digests.put(e.Index, a.meta.digest)
@@ -326,9 +325,9 @@ func (a *applier) command(c *Command, r *Result) error {
 		}
 		return a.setIndexes(c.SetIndexes)
 	case c.BuildIndex != nil:
-		return nil // done before the others
+		return nil // run has applied it before the other commands
 	case c.Move != nil && c.Move.Rows != nil:
-		return nil // and so is this
+		return nil // likewise
 	case c.Move != nil:
 		return a.move(c.Time, c.Move, r)
 	case c.Audit != nil:
@@ -342,7 +341,7 @@ func (a *applier) command(c *Command, r *Result) error {
 	}
 }
 
-// tick is the next effect's timestamp.
+// nextTimestamp assigns the timestamp of the next effect, and advances the clock to it.
 func (a *applier) tick(at hlc.Timestamp) (hlc.Timestamp, error) {
 	ts := max(at, a.meta.clock+1)
 	if ts <= a.meta.clock {
@@ -353,7 +352,7 @@ func (a *applier) tick(at hlc.Timestamp) (hlc.Timestamp, error) {
 	return ts, nil
 }
 
-// fork makes the view the applier's own before it is changed.
+// fork returns the view for modification. It copies the published view once per batch.
 func (a *applier) fork() *view {
 	if !a.forked {
 		a.view, a.forked = a.view.clone(), true
@@ -361,8 +360,8 @@ func (a *applier) fork() *view {
 	return a.view
 }
 
-// level is the cluster level that is in force for the command under way. What
-// Apply does differently under a newer level asks for it.
+// level returns the cluster level for the current command. Every behavior of Apply that differs between levels must
+// depend on it.
 func (a *applier) level() placement.Level { return a.view.level }
 
 func (a *applier) raiseLevel(r *Raise) error {
@@ -376,7 +375,7 @@ func (a *applier) raiseLevel(r *Raise) error {
 		v.ordered = a.meta.clock
 	}
 	if v.level < placement.Level3 && r.To >= placement.Level3 {
-		v.shifted = 0 // by the rows, for replicas that were restarted may have another one
+		v.shifted = 0 // recompute it from the rows: restarted replicas may have another value
 		for _, s := range v.moves {
 			v.shifted = max(v.shifted, s.shifted)
 		}
@@ -390,7 +389,7 @@ func (a *applier) raiseLevel(r *Raise) error {
 func (a *applier) own(o *Own) error {
 	for _, p := range o.Partitions {
 		if _, moved := a.view.moves[p]; moved {
-			continue // a late entry: since then the partition comes and goes by moves
+			continue // a delayed entry: moves have determined the ownership since
 		}
 		if !a.fork().own(p, o.Epoch) {
 			continue
@@ -427,8 +426,8 @@ func (a *applier) horizon(h *Horizon) error {
 			deleteRequests = a.writer().DeleteRange
 		}
 		for _, p := range a.view.partitions {
-			// What is older went with the horizon before. The engine cuts ranges up at each other's ends, so those
-			// that overlap would cost it memory by the square of their number until it flushes.
+			// The previous horizon has deleted the older rows. The engine fragments overlapping range deletions,
+			// which would take memory quadratic in their number until the next flush.
 			_, from := mvcc.RequestSpan(a.m.group, p, was)
 			start, end := mvcc.RequestSpan(a.m.group, p, h.RequestIDs)
 			a.foldRow(opDeleteRange, start, end)
@@ -437,7 +436,8 @@ func (a *applier) horizon(h *Horizon) error {
 			}
 		}
 		for _, p := range a.view.partitions {
-			// Not folded, nor are the rows: answers were, when they were given. A checkpoint ends its batch.
+			// Neither these rows nor their deletion count in the digest: each result did when it was stored. A
+			// checkpoint ends its batch, so this batch has not written such rows.
 			_, from := mvcc.AnswersSpan(a.m.group, p, was)
 			_, end := mvcc.AnswersSpan(a.m.group, p, h.RequestIDs)
 			if err := a.deleteStored(from, end); err != nil {
@@ -448,7 +448,7 @@ func (a *applier) horizon(h *Horizon) error {
 	return a.raiseHistory(h.History, true)
 }
 
-// raiseHistory raises history horizons; with clamp, no further than the leases allow.
+// raiseHistory raises history horizons. With clamp, it raises them only as far as the leases allow.
 func (a *applier) raiseHistory(horizons []HistoryHorizon, clamp bool) (err error) {
 	for _, c := range horizons {
 		if c.At <= a.view.horizons.Get(c.Collection) {
@@ -477,8 +477,8 @@ func (a *applier) raiseHistory(horizons []HistoryHorizon, clamp bool) (err error
 	return nil
 }
 
-// removeAll removes a collection's rows, its horizon and its leases: in every
-// partition, or only where there are some.
+// removeAll removes a collection's rows, horizon and leases. Unless everywhere is set, it skips the partitions in
+// which the collection has no rows, also in the digest.
 func (a *applier) removeAll(c placement.CollectionID, everywhere bool) error {
 	a.m.ids.drop(c)
 	a.m.images.drop(c)
@@ -510,7 +510,7 @@ func (a *applier) removeAll(c placement.CollectionID, everywhere bool) error {
 		if mutant.On(mutant.DropLeavesRows) {
 			end = start
 		}
-		if !some { // every range that the engine has to know makes readers slower
+		if !some { // every range deletion slows down the engine's readers
 			a.foldRow(opDeleteRange, start, end)
 			continue
 		}
@@ -523,8 +523,8 @@ func (a *applier) removeAll(c placement.CollectionID, everywhere bool) error {
 	return nil
 }
 
-// compare halts a replica that had another digest than the leader. One that
-// does not remember (it was restarted, or got a snapshot) will see the next.
+// compare fails if this replica's digest differs from the leader's. A replica that no longer has the digest, after a
+// restart or a Raft snapshot, skips this comparison.
 func (a *applier) compare(d *Digest) error {
 	mine, found := a.m.digests.get(d.At)
 	if found && mine != d.Value && !mutant.On(mutant.ApplyRandom) {
@@ -533,7 +533,7 @@ func (a *applier) compare(d *Digest) error {
 	return nil
 }
 
-// countsOf is what the batch has made of the counts.
+// countsOf returns the counts, including the changes of the batch.
 func (a *applier) countsOf(k countKey) counts {
 	if c, ok := a.dirty[k]; ok {
 		return c
@@ -542,7 +542,7 @@ func (a *applier) countsOf(k countKey) counts {
 	return a.m.counts[k]
 }
 
-// read is the state at the last commit.
+// read returns a reader of the state at the last commit.
 func (a *applier) read() (*mvcc.Reader, error) {
 	if a.reader == nil {
 		r, err := a.m.engine.NewReader(a.m.group, true)
@@ -554,7 +554,7 @@ func (a *applier) read() (*mvcc.Reader, error) {
 	return a.reader, nil
 }
 
-// writer is the open batch.
+// writer returns the open batch.
 func (a *applier) writer() *mvcc.Batch {
 	if a.batch == nil {
 		a.batch = a.m.engine.NewBatch(a.size + a.size/4 + 4<<10)
@@ -577,7 +577,7 @@ func (a *applier) deleteRange(start, end []byte) error {
 	return a.writer().DeleteRange(start, end)
 }
 
-// commit writes the batch, then publishes what it did.
+// commit writes the batch, and then publishes its effects in the order that Machine describes.
 func (a *applier) commit() error {
 	if !a.dirtyB {
 		return nil
@@ -585,8 +585,8 @@ func (a *applier) commit() error {
 	b := a.writer()
 	kept := a.m.newest.Begin()
 	if a.forked {
-		// Who reads rows that were dropped, or may be collected from here on,
-		// learns of it from the view: both change between two readers.
+		// The view tells a reader that rows were dropped or may be collected. So no reader may be opened between the
+		// change of the rows and that of the view.
 		a.m.swap.Lock()
 		defer a.m.swap.Unlock()
 	}
@@ -598,7 +598,7 @@ func (a *applier) commit() error {
 			return err
 		}
 	}
-	// Before any lock is let go: see Machine.Unchanged.
+	// This must precede the release of locks: see Machine.ValidateReadSet.
 	a.m.written.add(a.meta.applied, &a.written)
 	a.m.gaps.split(&a.written)
 	a.m.ids.note(a.docs)
@@ -607,7 +607,7 @@ func (a *applier) commit() error {
 		a.m.written.reset(a.meta.applied, a.view.latestVersion(a.meta.clock))
 		a.rebound = false
 	}
-	if a.moved { // what was read before, or is remembered, may be another group's now
+	if a.moved { // earlier reads and cached data may belong to another group now
 		a.m.gaps.reset()
 		a.m.skips.reset()
 		a.m.resetResident(a.meta.clock)
@@ -630,7 +630,7 @@ func (a *applier) commit() error {
 		}
 		a.forgetKeys()
 	}
-	if a.moved { // with changes that are older than the clock
+	if a.moved { // a partition brings changes that are older than the clock
 		a.m.changed.reset(a.meta.clock)
 	} else {
 		a.m.changed.note(a.dirty, a.meta.clock)
@@ -663,7 +663,7 @@ func (a *applier) commit() error {
 	return a.close()
 }
 
-// close ends a batch, committed or not, and what belongs to it.
+// close releases the batch, committed or not, and resets the per-batch state.
 func (a *applier) close() (err error) {
 	if a.reader != nil {
 		err = a.reader.Close()
@@ -678,18 +678,18 @@ func (a *applier) close() (err error) {
 	return err
 }
 
-// The digest of an entry folds, after the digest before it and the index:
+// The digest of an entry is a hash of the preceding digest, the entry's index, and
 //
 //	| op u8 | key length u32 | value length u32 | key without the group | value |
 //
-// for every row set or deleted, and the like for answers and scalar state.
+// for every row that it sets or deletes. Results and scalar state are added in a similar form (see applier.fold).
 const (
 	opSet         = 1
 	opDelete      = 2
 	opDeleteRange = 3
 	opAnswer      = 4
 	opState       = 5
-	opRemember    = 6 // the answer or end and its ID as the tail's row has them
+	opRemember    = 6 // a result or outcome with its ID, as encoded in the metadata row
 )
 
 func (a *applier) beginDigest(index uint64) {
@@ -724,7 +724,7 @@ func (a *applier) fold(op byte, tail []byte, fields ...uint64) {
 	_, _ = a.digest.Write(append(b, tail...))
 }
 
-// owns says whether a partition's rows are this group's to touch.
+// owns reports whether the group owns a partition.
 func (a *applier) owns(p placement.PartitionID) bool {
 	_, ok := a.view.since[p]
 	return ok

@@ -13,18 +13,18 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// The group's chain of audit records (client/audit). A collection whose writes are audited has its
-// name in its indexSet. Then install, which gives documents their versions, also appends a record:
-// both are in the batch of one log entry. Records of reads come in commands of their own.
+// Each group has a hash chain of audit records (client/audit). If a collection's writes are audited, its indexSet has
+// its name. applier.install then appends a record for each new version, in the batch of the same log entry. Reads are
+// recorded by Audit commands.
 
 // Audit appends records to the group's chain. Apply numbers them.
 type Audit struct{ Records []audit.Record }
 
-// TrimAudit removes the oldest records, up to one, which may stay with its neighbours. What is left
-// begins with the hash of the last one that was removed.
+// TrimAudit deletes the oldest records, up to the number To. It deletes only whole rows, so some of these records may
+// stay. The remaining chain starts from the hash of the last deleted record.
 type TrimAudit struct{ To uint64 }
 
-// auditState is where a group's chain stands:
+// auditState describes the two ends of a group's chain:
 //
 //	| format u8 = 1 | kept, head: number uvarint, hash 32 | bytes uvarint |
 type auditState struct {
@@ -33,8 +33,8 @@ type auditState struct {
 	bytes uint64     // of the rows
 }
 
-// rowRecords bounds the records of a row: none has records on both sides of a multiple. So the row
-// with a record is found by the record's number.
+// rowRecords limits the records in a row. A row never spans a multiple of it, so a record's number determines where
+// to search for its row.
 const rowRecords = 64
 
 func (s *auditState) append(dst []byte) []byte {
@@ -92,7 +92,7 @@ func (a *applier) auditRowDone() error {
 	return err
 }
 
-// endAudit writes what the entry's commands have recorded.
+// endAudit writes the audit records of the entry's commands.
 func (a *applier) endAudit() error {
 	if !a.auditMoved {
 		return nil
@@ -103,8 +103,8 @@ func (a *applier) endAudit() error {
 	return errors.Join(err, a.set(mvcc.AppendNumbered(nil, a.m.group, mvcc.KindAuditState), a.row))
 }
 
-// recordAudit runs Audit. The clock moves up to the records' time, as it does for writes: moments
-// tell by the clock what is old, and a group may have nothing but records of reads.
+// recordAudit runs an Audit. It advances the clock to the records' timestamp, as a write does. Time markers measure
+// age by the clock, and a group may have nothing but records of reads.
 func (a *applier) recordAudit(at hlc.Timestamp, c *Audit) error {
 	if a.level() >= placement.Level3 {
 		a.raise(at)
@@ -119,7 +119,7 @@ func (a *applier) recordAudit(at hlc.Timestamp, c *Audit) error {
 	return nil
 }
 
-// trimAudit looks at the rows at the end of the entry before: it is alone in its batch.
+// trimAudit runs a TrimAudit. Its entry has its own batch, and reads the rows from before it.
 func (a *applier) trimAudit(c *TrimAudit) error {
 	reader, err := a.read()
 	if err != nil {
@@ -152,12 +152,12 @@ func (a *applier) trimAudit(c *TrimAudit) error {
 
 // AuditPage is a part of a group's chain.
 type AuditPage struct {
-	Kept, Head audit.Head // the record before the first that is there, and the last
+	Kept, Head audit.Head // the last deleted record, and the last record
 	Bytes      uint64     // of all records
-	Records    []byte     // one behind the other (audit.ReadStored)
+	Records    []byte     // concatenated; see audit.ReadStored
 }
 
-// AuditRecords reads records from a number on, whole rows until there are maxBytes of them.
+// AuditRecords returns the records from a number on. It reads whole rows until it has maxBytes.
 func (m *Machine) AuditRecords(from uint64, maxBytes int) (page *AuditPage, err error) {
 	r, err := m.reader()
 	if err != nil {
@@ -196,7 +196,7 @@ func (m *Machine) AuditRecords(from uint64, maxBytes int) (page *AuditPage, err 
 	return page, err
 }
 
-// AuditBounds are the chain's, and the bytes of its records.
+// AuditBounds returns the last deleted record of the chain, its last record, and the size of its records.
 func (m *Machine) AuditBounds() (kept, head audit.Head, bytes uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -228,5 +228,5 @@ func (d *entryDecoder) audit() *Audit {
 	return c
 }
 
-// minEvent is the smallest record in a command.
+// minEvent is the size of the smallest record in a command.
 const minEvent = 18

@@ -221,13 +221,11 @@ func benchUpdates(b *testing.B, docs int, level placement.Level) {
 	b.ReportMetric(float64(inAll.Nanoseconds())/commands, "cpu-ns/cmd")
 }
 
-// BenchmarkTransfers is what two groups see of transfers between accounts that
-// lie in both: in each entry some begin (staged at home, prepared at the
-// participant), those of the entry before are confirmed and resolved, and those
-// before that forgotten. It says how many rows a transfer sets and deletes in
-// the engine, and what the processor had to do for it: in Apply itself, and with
-// the flushes and compactions that follow from it. With reads, both accounts are
-// read before the transfer begins, and that is said too.
+// BenchmarkTransfers measures two groups under transfers between accounts in both. In each entry some transfers begin
+// (staged at the coordinator partition, prepared at the participant), those of the previous entry are confirmed and
+// resolved, and those before that are forgotten. It reports the rows that a transfer sets and deletes, and its CPU
+// time: in Apply itself, and with the resulting flushes and compactions. With reads, both accounts are read before
+// the transfer begins, which is reported too.
 func BenchmarkTransfers(b *testing.B) {
 	for _, size := range []int{40, 1000} {
 		b.Run(fmt.Sprintf("bytes=%d", size), func(b *testing.B) { benchTransfers(b, size, false, 0) })
@@ -238,7 +236,7 @@ func BenchmarkTransfers(b *testing.B) {
 
 type benchTransfer struct {
 	id   txn.ID
-	of   [2]int // accounts, at home and at the participant
+	of   [2]int // accounts, at the coordinator partition and at the participant
 	most hlc.Timestamp
 }
 
@@ -307,7 +305,7 @@ func benchTransfers(b *testing.B, size int, reads bool, newestBytes int64) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var inApply, inReads time.Duration
-	var young, old [2][]benchTransfer // by group of home: begun, confirmed
+	var young, old [2][]benchTransfer // by group of the coordinator partition: begun, confirmed
 	done := 0
 	before, err := e.Metrics()
 	if err != nil {

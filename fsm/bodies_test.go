@@ -38,8 +38,8 @@ func (f *bodiesFile) ReadAt(b []byte, at int64) (int, error) {
 	return f.File.ReadAt(b, at)
 }
 
-// TestBodiesUnread: garbage is found and collected, and documents are counted, without a look at their bodies. With
-// more of them than memory has, each would be a read of the disk.
+// TestBodiesUnread: garbage collection and counting do not read the bodies of documents. If these exceed the memory,
+// each would cost a disk read.
 func TestBodiesUnread(t *testing.T) {
 	fs := &bodiesRead{FS: pvfs.NewMem()}
 	h := &historian{replica: newReplica(t, fs), now: 1000}

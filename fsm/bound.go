@@ -19,8 +19,8 @@ import (
 
 const unboundDetail = "the collection was renamed or dropped since the request was routed"
 
-// bound is the oldest epoch by which requests may be routed to a collection, or to its entries by value. An index
-// may have become local and global again, so its entries also need the epoch of the last change.
+// bound returns the oldest epoch by which requests may be routed to a collection, or to its entries by value. An
+// index may have become local and global again, so its entries also need the epoch of the last change.
 func (v *view) bound(c placement.CollectionID) placement.Epoch {
 	id, ofIndex := unique.OfIndex(c)
 	if ofIndex {
@@ -36,10 +36,11 @@ func (v *view) bound(c placement.CollectionID) placement.Epoch {
 	return s.bound
 }
 
-// Bound is SetIndexes.Bound as the group has it.
+// Bound returns the group's SetIndexes.Bound for a collection.
 func (m *Machine) Bound(c placement.CollectionID) placement.Epoch { return m.view.Load().bound(c) }
 
-// routed is readable for a read that was routed by an epoch. 0 is that of the group's own leader.
+// routed is like readable, but also rejects a read that was routed by an epoch below the bound. The group's own
+// leader passes epoch 0, which is not checked.
 func (m *Machine) routed(c placement.CollectionID, epoch placement.Epoch) error {
 	if epoch != 0 && epoch < m.Bound(c) {
 		return refuse(api.CodeStaleEpoch, unboundDetail)
@@ -71,7 +72,7 @@ func (v *view) unbound(part *txn.Part, epoch placement.Epoch) *txn.Conflict {
 	return &txn.Conflict{Code: api.CodeStaleEpoch, Collection: stale, Detail: unboundDetail}
 }
 
-// SetIndexesOf returns the command that tells a group a collection's descriptor.
+// SetIndexesOf returns the command that sends a collection's descriptor to a group.
 func SetIndexesOf(step *placement.IndexStep) *SetIndexes {
 	set := &SetIndexes{Collection: step.Collection, At: step.At, Epoch: step.Epoch, Audited: step.Audited, Bound: step.Bound}
 	for i := range step.Indexes {

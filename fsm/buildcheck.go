@@ -17,8 +17,8 @@ const mongoTooLarge = 10334
 
 var errOversized = errors.New("fsm: a document is too large for a text or search index that is being built")
 
-// buildCheck is how far the leader has measured the documents for a build. It is not replicated: another
-// leader begins again, with the documents that the build has left.
+// buildCheck is the leader's progress in measuring the documents for a build. It is not replicated: a new leader
+// starts again, with the documents that are not indexed yet.
 type buildCheck struct {
 	id      placement.IndexID
 	after   []byte // key of the last measured document, without the group
@@ -38,7 +38,7 @@ func (c *buildChecks) get(x *groupIndex) buildCheck {
 	return c.of[x.Index]
 }
 
-// put stores a check, and forgets those of indexes that are built or removed.
+// put stores a check, and deletes those of indexes that are built or removed.
 func (c *buildChecks) put(v *view, x *groupIndex, check buildCheck) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

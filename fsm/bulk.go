@@ -96,7 +96,7 @@ func partsLen(parts []PartitionPart) (size int) {
 	return size
 }
 
-// decideBulk continues decideTxn. Only its first answer has the results of the writes.
+// decideBulk continues decideTxn for a Bulk. Only the response to the first attempt has the results of the writes.
 func (a *applier) decideBulk(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	k, b := txnKey{t.Partition, t.ID}, t.Decide.Bulk
 	intents, conflict, err := a.evaluateBulk(t, max(at, a.meta.clock+1))
@@ -155,7 +155,7 @@ func (a *applier) evaluateBulk(t *Txn, ts hlc.Timestamp) (intents [][]txn.Intent
 	return intents, conflict, err
 }
 
-// Results returns the result of each request, from the answer that has committed them.
+// Results returns the result of each request, from the response of the Decide that has committed them.
 func (b *Bulk) Results(a *txn.Answer) (map[api.RequestID]Result, error) {
 	r := field.Reader{B: a.Write}
 	results := make(map[api.RequestID]Result, len(b.Requests))

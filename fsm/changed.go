@@ -10,12 +10,12 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// changed tells readers of changes when it is worth to look again. It remembers for each
-// collection the group clock at its last write. Behind a time that is not below it, nothing was
-// written. It is of this replica alone, and begins anew with the memory.
+// changeNotifier wakes the readers of the change log when there may be new changes. It records the group clock at the
+// last write of each collection, so no version has a later timestamp. It is local to this replica, and is reset when
+// the state is reloaded.
 type changed struct {
 	mu      sync.Mutex
-	begun   hlc.Timestamp                            // guarded by mu; what was written up to here is not known
+	begun   hlc.Timestamp                            // guarded by mu; writes up to this timestamp are not tracked
 	last    map[placement.CollectionID]hlc.Timestamp // guarded by mu
 	waiting []*changeWaiter                          // guarded by mu
 }
@@ -33,7 +33,7 @@ func (w *changeWaiter) wants(c placement.CollectionID) bool {
 	return slices.Contains(w.collections, c)
 }
 
-// ready wakes who waits. The channel has room for one signal, which is enough.
+// ready wakes the waiter. The channel buffers one signal, which is enough.
 func (w *changeWaiter) ready() {
 	select {
 	case w.wake <- struct{}{}:
@@ -41,7 +41,7 @@ func (w *changeWaiter) ready() {
 	}
 }
 
-// reset forgets everything, and wakes everybody.
+// reset discards the recorded timestamps, and wakes all waiters.
 func (c *changed) reset(clock hlc.Timestamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -51,15 +51,15 @@ func (c *changed) reset(clock hlc.Timestamp) {
 	}
 }
 
-// after says whether a collection may have a version with a later timestamp.
+// after reports whether a collection may have a version after a timestamp.
 func (c *changed) after(of placement.CollectionID, at hlc.Timestamp) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.begun > at || c.last[of] > at
 }
 
-// note is called when a batch is readable, and before anything of it is published: readers of
-// columns ask after they have waited for the batch.
+// note records the collections that a batch has changed. Apply calls it after the batch is readable and before it is
+// published, because the readers of columns call after once they have waited for the batch.
 func (c *changed) note(dirty map[countKey]counts, clock hlc.Timestamp) {
 	if len(dirty) == 0 {
 		return
@@ -79,9 +79,8 @@ func (c *changed) note(dirty map[countKey]counts, clock hlc.Timestamp) {
 	}
 }
 
-// NotifyChanged sends a signal whenever documents of the collections (nil: of any) may have changed
-// after a time: at once if they have already. wake has room for one signal. Who is not interested
-// any more calls forget.
+// NotifyChanged signals wake whenever documents of the collections (nil: of any) may have changed after a timestamp.
+// It signals at once if they already have. wake must buffer one signal. cancel ends the notifications.
 func (m *Machine) NotifyChanged(collections []placement.CollectionID, after hlc.Timestamp, wake chan<- struct{}) (forget func()) {
 	c, w := &m.changed, &changeWaiter{collections: collections, after: after, wake: wake}
 	c.mu.Lock()

@@ -18,49 +18,58 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Apply notes the key and the timestamp of every version that it writes, from
-// cluster level 2 on. So the versions of a span of time can be read in the order
-// of their timestamps, without a walk over all documents.
-//
-//	install ──► tail (memory, and the tail's row) ──► seal ──► rows by partition and collection
-//	                                                            └ deleted when the history horizon passes them
-//
-// A tail's row ends with the changes of its entry, a change's time as how long it
-// was before the row's clock:
+// From cluster level 2 on, a metadata row ends with the changes of its entry. ago is the row's clock minus the
+// change's timestamp:
 //
 //	| n uvarint | that many: partition, collection, ago uvarint | length uvarint | ID |
 //
-// A seal writes one row for each collection and partition that has changed:
+// A checkpoint writes one row for each partition and collection that has changed:
 //
 //	key    group | 12 | partition, collection u32 | last, after u64 | index u64
 //	value  | format u8 = 1 | n uvarint | that many: since uvarint | length uvarint | ID |
 //
-// in the order of times and IDs; since counts from the change before, and for the
-// first one from after. after is the clock at the seal before, so the spans
-// (after, last] of a collection's rows do not overlap:
-//
-//	seal 1        seal 2          seal 3
-//	──────────────┼───────────────┼──────► time
-//	(   row 1     ](    row 2     ]
-//	       ▲ a transaction that was prepared before seal 1, and resolved after it
-//
-// A transaction may commit at a timestamp below that of versions that were sealed
-// before. Such a *late* change gets a row of its own, with the span (at-1, at].
+// The changes are ordered by timestamp and ID. since is the distance from the preceding change, or from after for the
+// first one. See changeList for the protocol.
 const (
 	changesFormat = 1
-	// tailChanges is about how many changes a tail has at most; one entry's may
-	// come on top.
+	// checkpointChanges is the number of changes that triggers a checkpoint at the end of the entry.
 	tailChanges = 8192
 )
 
-// changeList is the tail's changes in memory, in the order of the log.
+// changeList holds the part of the change log that is not checkpointed yet, in the order of the Raft log.
+//
+// Change streams and backups need the versions of a time span in timestamp order. But documents are stored by key,
+// and a transaction may be resolved after writes with later timestamps. So from cluster level 2 on, Apply maintains a
+// change log:
+//  1. applier.install adds the key and the timestamp of each version to this list, and to the entry's metadata row.
+//  2. A checkpoint sorts the list, and writes one row for each partition and collection. The row covers (after,
+//     last], where after is the clock at the previous checkpoint. So the spans of these rows do not overlap.
+//  3. A change at or below the previous checkpoint's clock is late. It gets a separate row with the span (at-1, at],
+//     which sorts between the others.
+//  4. Machine.Changes merges the rows and the entry metadata in the order of ChangePosition, and looks up each
+//     version.
+//  5. A row is deleted when the history horizon passes it.
+//
+// For example:
+//
+//	checkpoint 1    checkpoint 2    checkpoint 3
+//	──────┼───────────────┼───────────────┼──────► time
+//	      (     row 1     ](     row 2    ]
+//	    ▲ a transaction that was prepared before checkpoint 1, and resolved after it
+//
+// Invariants:
+//   - Every version after both view.changeLogStart and its collection's horizon has exactly one change. A
+//     ConsistencyCheck verifies this.
+//   - The order is final only up to a closed timestamp, once the transactions that commit at or below it are
+//     resolved. The caller of Machine.Changes must ensure both.
+//   - A reader never skips changes silently: it gets api.CodeHistoryExpired if they are no longer known.
 type changeList struct {
 	all   []notedChange
-	ids   []byte        // of all of them
-	floor hlc.Timestamp // the clock when the tail was sealed last
+	ids   []byte        // their IDs, concatenated
+	floor hlc.Timestamp // the clock at the last checkpoint
 }
 
-// notedChange has no pointers, so the garbage collector passes over the list.
+// notedChange is one change. It has no pointers, so Go's garbage collector does not scan the list.
 type notedChange struct {
 	at       hlc.Timestamp
 	key      countKey
@@ -82,7 +91,7 @@ func (l *changeList) note(k countKey, at hlc.Timestamp, id []byte) {
 	l.all = append(l.all, notedChange{at: at, key: k, from: uint32(from), to: uint32(len(l.ids))})
 }
 
-// appendTail appends the end of a tail's row.
+// appendEncoded appends the changes section of a metadata row.
 func (l *changeList) appendTail(dst []byte, changes []notedChange, clock hlc.Timestamp) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(changes)))
 	for i := range changes {
@@ -95,7 +104,7 @@ func (l *changeList) appendTail(dst []byte, changes []notedChange, clock hlc.Tim
 	return dst
 }
 
-// changes reads what appendTail has written.
+// changes reads what changeList.appendEncoded has written.
 func (r *tailReader) changes(clock hlc.Timestamp, fn func(countKey, hlc.Timestamp, []byte)) {
 	for range r.Count(1+1+1+1, len(r.B)) {
 		k := countKey{placement.PartitionID(r.Uvarint32()), placement.CollectionID(r.Uvarint32())}
@@ -108,7 +117,7 @@ func (r *tailReader) changes(clock hlc.Timestamp, fn func(countKey, hlc.Timestam
 
 func noChange(countKey, hlc.Timestamp, []byte) {}
 
-// noteChange notes a version that the entry writes.
+// noteChange adds a version that the entry writes to the change log.
 func (a *applier) noteChange(k countKey, id string, at hlc.Timestamp, late bool) {
 	if a.level() < placement.Level2 || late && mutant.On(mutant.LateChangeUnnoted) {
 		return
@@ -116,9 +125,8 @@ func (a *applier) noteChange(k countKey, id string, at hlc.Timestamp, late bool)
 	a.m.tail.changes.note(k, at, stringBytes(id))
 }
 
-// sealChanges writes the tail's changes to rows of their own. Those that the
-// history does not reach back to are left out. Nothing of it is folded into the
-// digest: it follows from the versions.
+// checkpointChanges writes the accumulated changes to per-partition rows. It omits those at or below the history
+// horizon. It does not change the digest, because the change log is derived from the versions.
 func (a *applier) sealChanges() error {
 	l := &a.m.tail.changes
 	slices.SortFunc(l.all, func(x, y notedChange) int {
@@ -172,8 +180,8 @@ func (a *applier) setChanges(k countKey, after hlc.Timestamp, of []notedChange) 
 	return a.writer().Set(a.key, a.row)
 }
 
-// forgetChanges removes the rows of a collection's changes up to a time, in the
-// partitions that have some: those with versions. Up to from they are gone already.
+// deleteChanges deletes a collection's change rows up to the timestamp to, in the partitions that have versions. The
+// rows up to from are already deleted.
 func (a *applier) forgetChanges(c placement.CollectionID, from, to hlc.Timestamp) error {
 	if a.level() < placement.Level2 {
 		return nil
@@ -190,7 +198,7 @@ func (a *applier) forgetChanges(c placement.CollectionID, from, to hlc.Timestamp
 	return nil
 }
 
-// eachChange goes over a row of sealed changes. IDs are parts of it.
+// eachChange visits a row of checkpointed changes. The IDs alias the row.
 func eachChange(k *mvcc.ChangesKey, row []byte, fn func(at hlc.Timestamp, id []byte)) error {
 	if len(row) > 0 && row[0] > changesFormat {
 		return fmt.Errorf("fsm: changes of format %d: %w", row[0], ErrNewer)
@@ -219,9 +227,8 @@ func eachChange(k *mvcc.ChangesKey, row []byte, fn func(at hlc.Timestamp, id []b
 	return nil
 }
 
-// ChangePosition is a place in the order of changes. Changes are ordered by their
-// time; those of one transaction, and those of different groups at one time, by
-// partition, collection and ID.
+// ChangePosition is a position in the change log. Changes are ordered by timestamp. Changes with the same timestamp,
+// from one transaction or from different groups, are ordered by partition, collection and ID.
 type ChangePosition struct {
 	Time       hlc.Timestamp
 	Partition  placement.PartitionID
@@ -229,12 +236,12 @@ type ChangePosition struct {
 	ID         string
 }
 
-// AfterChanges is the position behind all changes of a time.
+// AfterChanges returns the position after all changes at a timestamp.
 func AfterChanges(t hlc.Timestamp) ChangePosition {
 	return ChangePosition{Time: t, Partition: StatePartition}
 }
 
-// Whole says that a position is behind all changes of its time.
+// Whole reports whether the position is after all changes at its timestamp.
 func (p *ChangePosition) Whole() bool { return p.Partition == StatePartition }
 
 // Compare orders positions.
@@ -242,20 +249,20 @@ func (p *ChangePosition) Compare(o *ChangePosition) int {
 	return cmp.Or(cmp.Compare(p.Time, o.Time), cmp.Compare(p.Partition, o.Partition), cmp.Compare(p.Collection, o.Collection), cmp.Compare(p.ID, o.ID))
 }
 
-// ChangesQuery asks for changes in order.
+// ChangesQuery selects a part of the change log.
 type ChangesQuery struct {
-	// Partitions to look in; nil: all that the group owns.
+	// Partitions to read; nil: all that the group owns.
 	Partitions []placement.PartitionID
 	Epoch      placement.Epoch        // the map that the request was routed by; 0: not checked
-	Collection placement.CollectionID // 0: all, but for unique index entries
-	// Of, if it is not nil, are the collections that are asked for, in order.
+	Collection placement.CollectionID // 0: all except unique index entries
+	// Of, if it is not nil, lists the collections to read, in ascending order.
 	Of       []placement.CollectionID
-	From     ChangePosition // only what comes behind it
-	To       hlc.Timestamp  // and not later than this
+	From     ChangePosition // exclusive
+	To       hlc.Timestamp  // inclusive
 	Limit    int            // changes; 0: 4096
-	MaxBytes int            // of IDs and bodies, those before included; a single change may have more; 0: 4 MiB
+	MaxBytes int            // of IDs and bodies, including pre-images; one change may exceed it; 0: 4 MiB
 	NoBody   bool
-	Before   bool // also the documents as they were before
+	Before   bool // also return pre-images
 	// Admit is called with the size of a document before it is copied. An error ends the read. It may be nil.
 	Admit func(bytes int) error
 }
@@ -269,7 +276,7 @@ func (q *ChangesQuery) copyOf(body []byte) ([]byte, error) {
 	return bytes.Clone(body), nil
 }
 
-// asks says whether a collection's changes are asked for.
+// includes reports whether the query selects a collection.
 func (q *ChangesQuery) asks(c placement.CollectionID) bool {
 	if q.Of != nil {
 		_, found := slices.BinarySearch(q.Of, c)
@@ -278,7 +285,7 @@ func (q *ChangesQuery) asks(c placement.CollectionID) bool {
 	return c == q.Collection || q.Collection == 0 && !unique.IsEntries(c)
 }
 
-// end is where the changes that are asked for end: never before they begin.
+// end returns the position at which the query ends, which is never before From.
 func (q *ChangesQuery) end() ChangePosition {
 	end := AfterChanges(q.To)
 	if end.Compare(&q.From) < 0 {
@@ -287,43 +294,42 @@ func (q *ChangesQuery) end() ChangePosition {
 	return end
 }
 
-// Bounds of one answer.
+// Default limits of one page.
 const (
 	defaultChanges     = 4096
 	defaultChangeBytes = 4 << 20
 )
 
-// Change is a version of a document with its place in the order.
+// Change is a version of a document with its position in the change log.
 type Change struct {
 	ChangePosition
 	Document api.Document // a deletion has no body
-	// Before is the version that this one replaced, if it was asked for. Without a
-	// version there was no document. An erased one has no body.
+	// Before is the pre-image, if the query requested it. Its Version is 0 if the document did not exist. An erased
+	// pre-image has no body.
 	Before api.Document
 	// Provenance is zero for a version that was written below cluster level 4.
 	Provenance txn.Provenance
 }
 
-// ChangesPage is a part of the order without a gap: all changes behind From up to
-// Until, Until included. Who reads on asks from there, and compares.
+// ChangesPage has all changes in (From, Until], without a gap. A reader continues from Until, and can compare the
+// next page's From with it to detect a gap.
 type ChangesPage struct {
 	From, Until ChangePosition
 	Changes     []Change
-	More        bool // there may be some behind Until
+	More        bool // there may be more changes after Until
 	Rows        uint64
 }
 
-// Changes reads the versions of a span of time in their order, as they are applied
-// here. That nothing more can come at or below q.To is for the caller to make sure
-// (package shardgroup). It refuses with CodeHistoryExpired if some changes behind
-// From are not known any more, or were never noted.
+// Changes returns a page of the change log, from this replica's applied state. The caller (package shardgroup) must
+// ensure that no further change can appear at or below q.To. It returns CodeHistoryExpired if some changes after
+// q.From have expired, or were never logged.
 func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 	r, applied, err := m.changeReader()
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	v := m.view.Load() // after the reader: horizons rise before rows go
+	v := m.view.Load() // after the reader: horizons rise before rows are deleted
 	partitions, err := m.partitions(&Range{Partitions: q.Partitions, Epoch: q.Epoch})
 	if err != nil {
 		return nil, err
@@ -405,11 +411,12 @@ func (m *Machine) changeReader() (r *mvcc.Reader, applied uint64, err error) {
 	return r, applied, err
 }
 
-// positions are those of the first changes that are asked for, in order; cut says that there are more.
-// applied is an entry that r has, and after which no such change can come.
+// positions returns the positions of the first changes that match a query, in order. truncated reports that there are
+// more. applied is an entry that r includes, and after which no matching change can appear.
 func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions []placement.PartitionID, applied uint64) (found []ChangePosition, cut bool, err error) {
 	c := changeCollector{q: q, view: v, limit: cmp.Or(q.Limit, defaultChanges), to: AfterChanges(q.To)}
-	// A reader near the present needs only the tail, and saves a seek in every partition. Moves bring sealed rows too.
+	// A reader near the present needs only the entry metadata, which saves a seek in every partition. Moves also
+	// bring checkpointed rows.
 	if q.From.Time <= max(hlc.Timestamp(m.sealedUpTo.Load()), m.view.Load().shifted) {
 		for _, p := range partitions {
 			if err := c.stored(r, m.group, p); err != nil {
@@ -426,7 +433,7 @@ func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions
 	return found, cut, nil
 }
 
-// unbroken refuses a query whose changes are not all known.
+// checkComplete returns an error unless the change log has all changes that a query selects.
 func (m *Machine) unbroken(v *view, q *ChangesQuery, of []placement.PartitionID) error {
 	if err := m.Err(); err != nil {
 		return refuse(api.CodeInternal, "the replica is halted")
@@ -434,7 +441,7 @@ func (m *Machine) unbroken(v *view, q *ChangesQuery, of []placement.PartitionID)
 	switch {
 	case q.Collection != 0 && v.isGone(q.Collection):
 		return refuse(api.CodeCollectionNotFound, "the collection was dropped")
-	case len(of) == 0: // nothing could be missing, also in a new group, which knows no history
+	case len(of) == 0: // nothing can be missing, even in a new group without history
 		return nil
 	case v.level < placement.Level2:
 		return refuse(api.CodeHistoryExpired, "the cluster's level has no order of changes yet (it rises when all nodes run this version)")
@@ -451,25 +458,24 @@ func (m *Machine) unbroken(v *view, q *ChangesQuery, of []placement.PartitionID)
 	return nil
 }
 
-// behind says that there may have been changes up to a time that come after a
-// position.
+// hasChangesAfter reports whether a change at or before the timestamp t can sort after a position.
 func behind(t hlc.Timestamp, from *ChangePosition) bool {
 	last := AfterChanges(t)
 	return t != 0 && last.Compare(from) > 0
 }
 
-// changeCollector keeps the first changes of those that it is shown.
+// changeCollector keeps the first limit changes of those that are added, in any order.
 type changeCollector struct {
 	q     *ChangesQuery
 	view  *view
 	limit int
-	to    ChangePosition // nothing behind it is of interest
+	to    ChangePosition // later changes are not needed
 	found []ChangePosition
-	cut   bool // something was left out
+	cut   bool // changes were omitted
 }
 
-// wants says whether a collection's changes are asked for. Those of a dropped one may
-// still be in the tail.
+// wants reports whether the query selects a collection. The changes of a purged collection may still be in the entry
+// metadata, and are skipped.
 func (c *changeCollector) wants(k placement.CollectionID) bool {
 	if c.view.isGone(k) && !mutant.On(mutant.ChangesOutlive) {
 		return false
@@ -490,10 +496,10 @@ func (c *changeCollector) see(k countKey, at hlc.Timestamp, id []byte) {
 	}
 }
 
-// trim sorts, and lets go of what is too much.
+// trim sorts the changes, and discards those beyond the limit.
 func (c *changeCollector) trim() {
 	slices.SortFunc(c.found, func(a, b ChangePosition) int { return a.Compare(&b) })
-	c.found = slices.Compact(c.found) // see recentTail
+	c.found = slices.Compact(c.found) // see recentMetadata
 	if len(c.found) > c.limit {
 		clear(c.found[c.limit:])
 		c.found, c.cut = c.found[:c.limit], true
@@ -506,7 +512,7 @@ func (c *changeCollector) first() (found []ChangePosition, cut bool) {
 	return c.found, c.cut
 }
 
-// stored looks at the sealed changes of a partition.
+// stored collects the checkpointed changes of a partition.
 func (c *changeCollector) stored(r *mvcc.Reader, g placement.GroupID, p placement.PartitionID) error {
 	for next := c.q.Collection; ; next++ {
 		if of := c.q.Of; of != nil && c.q.Collection == 0 { // there may be many others
@@ -539,9 +545,8 @@ func (c *changeCollector) stored(r *mvcc.Reader, g placement.GroupID, p placemen
 	}
 }
 
-// collection looks at the rows of one collection. A row that passes the end of
-// what is of interest is the last one to look at, unless it is of a late change:
-// those lie between the others.
+// collection collects the checkpointed changes of one collection. It stops after the first row that ends after c.to,
+// unless that is the row of a late change, which sorts between the others.
 func (c *changeCollector) collection(r *mvcc.Reader, g placement.GroupID, of countKey) error {
 	start, end := mvcc.ChangesSpan(g, of.partition, of.collection, c.q.From.Time, hlc.Max)
 	return r.EachLazy(start, end, func(key []byte, value func() ([]byte, error)) (more bool, err error) {
@@ -563,9 +568,9 @@ func (c *changeCollector) collection(r *mvcc.Reader, g placement.GroupID, of cou
 	})
 }
 
-// recentTail returns the rows up to an entry that can have changes from a time on, unless they are many. So a
-// reader that keeps up does not read the whole ring. Later entries have no changes at a closed timestamp, but one
-// of them may have sealed these rows, and the reader then finds their changes twice.
+// recentMetadata returns the metadata rows up to an entry that can have changes from a timestamp on, unless they are
+// many. So a reader that keeps up does not read the whole ring. Later entries have no changes at a closed timestamp,
+// but one of them may have checkpointed these rows, and the reader then finds their changes twice.
 func recentTail(r *mvcc.Reader, g placement.GroupID, applied uint64, from hlc.Timestamp) (rows []tailRow, ok bool, err error) {
 	const most = 64
 	var key []byte
@@ -588,7 +593,7 @@ func recentTail(r *mvcc.Reader, g placement.GroupID, applied uint64, from hlc.Ti
 	return nil, false, nil
 }
 
-// tail looks at the changes that are not sealed yet.
+// pending collects the changes that are not checkpointed yet.
 func (c *changeCollector) tail(r *mvcc.Reader, g placement.GroupID, partitions []placement.PartitionID, applied uint64) error {
 	rows, ok, err := recentTail(r, g, applied, c.q.From.Time)
 	if err == nil && !ok {

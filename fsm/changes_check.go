@@ -8,17 +8,17 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// orderCheck compares a partition's changes with its versions: both have one sum
-// for each collection, whatever the order.
+// orderCheck compares a partition's change log with its versions, by an order-independent checksum for each
+// collection.
 type orderCheck map[placement.CollectionID]orderSum
 
 type orderSum struct {
-	missing int64  // versions without a change, less changes without a version
+	missing int64  // versions without a change, minus changes without a version
 	sum     uint64 // zero if they are the same
 }
 
-// see takes in a version (by is 1) or a change (-1). rest is the version's key
-// without the group. What the history may not have any more does not count.
+// see adds a version (by is 1) or a change (by is -1). rest is the version's key without the group. It ignores what
+// the change log need not have, because it is too old.
 func (o orderCheck) see(v *view, c placement.CollectionID, at hlc.Timestamp, rest []byte, by int64) {
 	if at <= v.ordered || at <= v.horizons.Get(c) {
 		return
@@ -29,7 +29,8 @@ func (o orderCheck) see(v *view, c placement.CollectionID, at hlc.Timestamp, res
 	o[c] = s
 }
 
-// changes takes the partition's order of changes. The mark has sealed the tail.
+// changes checksums a partition's change log, and compares it with the versions. The Mark was a checkpoint, so all
+// changes are in rows.
 func (r *run) changes(p placement.PartitionID) error {
 	start := mvcc.AppendNumbered(nil, r.m.group, mvcc.KindChanges, uint32(p))
 	var version []byte

@@ -154,8 +154,8 @@ func TestChangesBeforeIndexIsPublished(t *testing.T) {
 	}
 }
 
-// A transaction was prepared before a seal and commits after it, below what was
-// sealed. It has its place in the order, also for a reader that begins in between.
+// A transaction prepares before a checkpoint and commits after it, below the checkpointed changes. It appears at its
+// position in the change log, also for a reader that starts in between.
 func TestLateChange(t *testing.T) {
 	r := newTxnRig(t)
 	r.do(0, Command{Raise: &Raise{To: placement.Level2}})
@@ -193,8 +193,8 @@ func TestLateChange(t *testing.T) {
 	check()
 }
 
-// Below cluster level 2 nothing is noted. Who asks for changes from before the
-// order began, or from before the horizon, is told that some are missing.
+// Below cluster level 2 there is no change log. A request for changes from before the log began, or from before the
+// horizon, fails because some are missing.
 func TestChangesBegin(t *testing.T) {
 	r := newTxnRig(t)
 	r.put(100, 1, "a", `{}`)
@@ -225,7 +225,7 @@ func TestChangesBegin(t *testing.T) {
 	}
 }
 
-// A collection is dropped while its last changes are in the tail: they are gone with it.
+// A collection is dropped while its last changes are in the entry metadata. They are dropped with it.
 func TestChangesOfDropped(t *testing.T) {
 	r := newTxnRig(t)
 	r.do(0, Command{Raise: &Raise{To: placement.Level2}})
@@ -312,7 +312,7 @@ func TestDroppedBeforeResolved(t *testing.T) {
 	}
 }
 
-// Who waits for changes is woken by those of its collections, and at once by what has happened already.
+// A waiter is woken by the changes of its collections, and at once by those that have happened already.
 func TestNotifyChanged(t *testing.T) {
 	r := newTxnRig(t)
 	r.do(0, Command{Raise: &Raise{To: placement.Level2}})
@@ -370,7 +370,7 @@ func FuzzDecodeChanges(f *testing.F) {
 	})
 }
 
-// A survey finds a change without a version, and a version without a change.
+// A consistency check finds a change without a version, and a version without a change.
 func TestSurveyOfChanges(t *testing.T) {
 	row := binary.AppendUvarint([]byte{changesFormat, 1}, 110-100)
 	row = append(row, 1, 'a')
@@ -450,7 +450,7 @@ func TestLeaseOnAll(t *testing.T) {
 	}
 }
 
-// A question for some collections does not look at the others.
+// A query for some collections does not read the others.
 func TestChangesOfFew(t *testing.T) {
 	h := newHistorian(t)
 	h.raise()
@@ -458,11 +458,11 @@ func TestChangesOfFew(t *testing.T) {
 	for c := range placement.CollectionID(collections) {
 		h.write(1, c+1, api.OpInsert, "a", 0)
 	}
-	for range testTail { // seals them
+	for range testTail { // checkpoints them
 		h.write(0, 1, api.OpPut, "b", 0)
 	}
 	from := AfterChanges(h.view.Load().ordered)
-	none, err := h.Changes(&ChangesQuery{Collection: 200, To: h.Clock(), From: from}) // looks at the tail
+	none, err := h.Changes(&ChangesQuery{Collection: 200, To: h.Clock(), From: from}) // reads the metadata
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,9 +13,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// collect removes those of the named versions that are garbage in the state
-// before this entry. The others (already gone, or never garbage) are passed
-// over: the leader may have looked a moment too early, or be mistaken.
+// collect deletes those of the listed versions that are garbage in the state before this entry. It skips the others:
+// the leader's scan may be stale or wrong.
 func (a *applier) collect(c *Collect) error {
 	reader, err := a.read()
 	if err != nil {
@@ -50,8 +49,8 @@ func (a *applier) collect(c *Collect) error {
 		}
 		garbage := superseded != 0 && superseded <= horizon
 		if superseded == 0 && row.Deleted {
-			// Nothing was ever there, once nothing older can show through. A
-			// write of this very entry may have gone on counting from it: fine.
+			// Without older versions, a tombstone is equivalent to no row. A write in this same entry may have
+			// continued from its version number, which is harmless.
 			garbage = k.Time <= horizon && !older
 		}
 		if !found || !garbage {
@@ -76,10 +75,9 @@ func (a *applier) collect(c *Collect) error {
 	return nil
 }
 
-// goneVersion is the largest version that a document had of which nothing is
-// left, in a partition and collection: 0 if there was none. A document that is
-// made anew counts on from it. So a version never names two states of one
-// document, and what was collected costs one number and not one for each ID.
+// collectedVersion returns the highest version number of the fully collected documents of a collection in a
+// partition, or 0. A new document continues from it. So a version number never identifies two states of one document,
+// and collected documents cost one number instead of one per ID.
 func (a *applier) goneVersion(k countKey) uint64 {
 	if a.level() < placement.Level2 || mutant.On(mutant.VersionAgain) {
 		return 0
@@ -87,7 +85,7 @@ func (a *applier) goneVersion(k countKey) uint64 {
 	return a.m.gone[k]
 }
 
-// setGone notes the version of a tombstone that is collected.
+// setCollectedVersion records the version number of a collected tombstone.
 func (a *applier) setGone(k countKey, version uint64) error {
 	if a.level() < placement.Level2 || version <= a.m.gone[k] {
 		return nil
@@ -98,7 +96,7 @@ func (a *applier) setGone(k countKey, version uint64) error {
 	return a.set(a.key, a.row)
 }
 
-// forgetGone is for a collection that is dropped: its number is never used again.
+// deleteCollectedVersion deletes the number for a dropped collection, whose ID is never reused.
 func (a *applier) forgetGone(k countKey) error {
 	if a.m.gone[k] == 0 {
 		return nil
@@ -110,9 +108,9 @@ func (a *applier) forgetGone(k countKey) error {
 
 // SweepLimits bound one call of FindGarbage.
 type SweepLimits struct {
-	// Visit is how many rows to look at before returning. Zero means 10,000.
+	// Visit is the number of rows to examine before returning. Zero means 10,000.
 	Visit int
-	// Find is how many garbage versions to return at most. Zero means 2,000.
+	// Find is the number of garbage versions to find before returning. Zero means 2,000.
 	Find int
 }
 
@@ -122,50 +120,46 @@ func (l SweepLimits) withDefaults() SweepLimits {
 	return l
 }
 
-// One Collect stays a small part of an entry.
+// These limits keep one Collect a small part of an entry.
 const (
 	collectKeys  = 256
 	collectBytes = 32 << 10
 )
 
-// mostGarbage bounds what one call finds of a document with a long history. Every call looks at such a document from
-// its front, so the more versions stay, the more of those below them are found at once.
+// maxGarbage limits the versions that one call finds in a document with a long history. Every call scans such a
+// document from its newest version. So the more versions it must pass, the more garbage it returns at once.
 const mostGarbage = 100_000
 
-// Sweep is a walk over a group's history in search of garbage. The zero value
-// is at the beginning; FindGarbage moves it on.
+// Sweep is the position of a scan for garbage. The zero value is the start, and FindGarbage advances it.
 type Sweep struct {
 	key countKey
-	doc []byte // the last document that is done with; nil: none of key yet
+	doc []byte // the last finished document; nil: none in key yet
 
-	// ripe is when the first of what key's walk has left becomes garbage, at
-	// the earliest.
+	// garbageAt is the lowest horizon at which a version that the scan of key has kept becomes garbage.
 	ripe hlc.Timestamp
 }
 
 // Garbage is what one call of FindGarbage found.
 type Garbage struct {
 	Collects []Collect
-	Versions int  // in all of them
-	Visited  int  // rows looked at
-	Done     bool // the walk has come to the end; the sweep starts over
+	Versions int  // in all Collects
+	Visited  int  // rows examined
+	Done     bool // the sweep has finished, and starts over
 }
 
-// FindGarbage goes on with a sweep: it looks for versions that were superseded
-// at or below their collection's replicated horizon, and tombstones that are
-// below it with nothing under them. Collections without superseded versions,
-// or none old enough, are passed over unread. keep is how many superseded
-// versions of a document to leave whatever their age; nil keeps none.
+// FindGarbage continues a sweep for garbage, as Collect defines it, under the replicated horizons. It skips
+// collections that have no superseded versions, or none old enough, without reading them. keep returns how many
+// superseded versions of a document to retain regardless of age; nil retains none.
 //
-// It changes nothing. What it finds is garbage for ever, so it need not be
-// proposed by the same leader, or at all.
+// It does not change the replicated state. Garbage stays garbage, so the result may be proposed by another leader, or
+// never.
 func (m *Machine) FindGarbage(s *Sweep, limits SweepLimits, keep func(placement.CollectionID) uint32) (g Garbage, err error) {
 	if err := m.Err(); err != nil {
 		return g, err
 	}
 	limits = limits.withDefaults()
 	v := m.view.Load()
-	clock := m.Clock() // before the reader: what it does not see is superseded later
+	clock := m.Clock() // before the reader: what the reader misses is superseded later
 	var r *mvcc.Reader
 	defer func() {
 		if r != nil {
@@ -198,8 +192,8 @@ func (m *Machine) FindGarbage(s *Sweep, limits SweepLimits, keep func(placement.
 	return g, nil
 }
 
-// superseded lists where there may be garbage, from a key on. It leaves out a partition that is
-// being moved: the target needs every tombstone to remove its document from the indexes.
+// superseded lists the partitions and collections that may have garbage, starting at from. It omits a partition that
+// is being moved, because the target needs every tombstone to remove its document from the indexes.
 func (m *Machine) superseded(v *view, from countKey) []countKey {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -218,34 +212,31 @@ func (m *Machine) superseded(v *view, from countKey) []countKey {
 	return keys
 }
 
-// sweepOne sweeps one collection in one partition; full says that a limit was
-// reached before its end.
+// sweepOne sweeps one collection in one partition. full reports that it reached a limit before the end.
 //
-// What is found of a document is named oldest first, and each Collect is applied
-// before the next is proposed: whatever ends the work, the versions that are
-// left follow each other up to the newest. A document with more garbage than one
-// call takes is met again from its front: by then its oldest versions are gone.
+// It lists a document's garbage oldest first, and each Collect is applied before the next is proposed. So the
+// remaining versions have no gap, even if the work is interrupted. If a document has more garbage than one call
+// returns, the next call scans it again from its newest version.
 func (m *Machine) sweepOne(r *mvcc.Reader, s *Sweep, limits SweepLimits, horizon hlc.Timestamp, keep uint32, g *Garbage) (full bool, err error) {
 	start, end := mvcc.CollectionSpan(m.group, s.key.partition, s.key.collection)
 	if s.doc != nil {
 		start = mvcc.AppendEnd(nil, s.doc)
 	}
 	var (
-		doc       []byte // the document being looked at
+		doc       []byte // the current document
 		newer     hlc.Timestamp
-		nth       uint32          // versions of it met so far
-		left      int             // versions of it that stay
-		garbage   []hlc.Timestamp // those that do not, newest first
+		nth       uint32          // its versions visited so far
+		left      int             // its superseded versions that stay
+		garbage   []hlc.Timestamp // its garbage, newest first
 		tombstone hlc.Timestamp
-		long      bool // it has more garbage than one call takes
+		long      bool // it has more garbage than one call returns
 	)
 	found := func(ts hlc.Timestamp) {
 		key := mvcc.AppendTime(bytes.Clone(doc[groupBytes:]), ts)
 		g.add(key)
-		s.ripe = 0 // until it is seen to be gone
+		s.ripe = 0 // until a later sweep finds it deleted
 	}
-	// endDoc names a document's garbage, and decides about a tombstone on top,
-	// when all below it is known.
+	// endDoc lists a document's garbage. It includes a newest tombstone if no older version stays.
 	endDoc := func() {
 		if doc == nil {
 			return
@@ -282,7 +273,7 @@ func (m *Machine) sweepOne(r *mvcc.Reader, s *Sweep, limits SweepLimits, horizon
 				tombstone = v.Time
 			}
 		case nth > keep && newer <= horizon:
-			garbage = append(garbage, v.Time) // and so is all that is older
+			garbage = append(garbage, v.Time) // all older versions are garbage too
 		default:
 			left++
 			s.ripe = min(s.ripe, newer)

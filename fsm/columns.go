@@ -15,31 +15,31 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// The second read of a few fields of all documents leaves them in memory, as one column for each partition
-// (mvcc.Column). A column is as of that read's timestamp. The timestamp is closed, so the column is
-// true for ever, and Apply knows nothing of it. A read at another timestamp takes the column, and reads
-// only the documents that the changes in order name between the two.
+// The second read of a few fields of all documents caches those fields, as one column for each partition
+// (mvcc.Column). A column is as of that read's timestamp. The timestamp is closed, so the column stays valid, and
+// Apply does not maintain it. A read at another timestamp starts from the column, and looks up only the documents
+// that the change log lists between the two timestamps.
 
-// Looking a document up costs as much as a scan of some dozen. So columns are made anew if more than
-// one of so many documents has changed, and more than fewChanges.
+// A lookup costs as much as scanning a few dozen documents. So columns are rebuilt if more than one in docsPerChange
+// documents has changed, and more than fewChanges.
 const (
 	docsPerChange = 16
 	fewChanges    = 64
 )
 
-// columns are those of a range as of the snapshot.
+// columns holds the columns of a range at the snapshot's timestamp.
 type columns struct {
 	s      *snapshot
 	in     int
-	key    mvcc.ColumnKey // but for the partition
+	key    mvcc.ColumnKey // without the partition
 	since  map[placement.PartitionID]placement.Epoch
 	part   index.Part
 	places []placement.PartitionID
-	of     []*mvcc.Column // of places; nil: memory has none
+	of     []*mvcc.Column // parallel to partitions; nil: not cached
 	body   []byte         // scratch
 }
 
-// columnsOf is nil if a range is not read from columns.
+// columnsOf returns the columns of a range, or nil if the range is not read from columns.
 func (s *snapshot) columnsOf(in int) (*columns, error) {
 	if s.visit == nil {
 		return nil, errClosed
@@ -81,7 +81,7 @@ func (c *columns) keyOf(i int) mvcc.ColumnKey {
 	return k
 }
 
-// update brings the columns to the snapshot's timestamp, or lets go of them.
+// update brings the columns to the snapshot's timestamp, and drops those for which that fails.
 func (c *columns) update() error {
 	at := c.s.at
 	from, to, docs := at, at, 0
@@ -112,15 +112,15 @@ func (c *columns) update() error {
 		}
 		if c.of[i] != nil {
 			c.memory().Keep(c.keyOf(i), c.of[i])
-		} else if old.At < at { // the next read would find it as useless
+		} else if old.At < at { // it would be useless for the next read too
 			c.memory().Forget(c.keyOf(i))
 		}
 	}
 	return nil
 }
 
-// changedIDs are the documents that have changed in a span of time, in order. known is false if they
-// are more than the limit, if the changes are not kept, or if a partition has moved after its epoch in since.
+// changedIDs returns the sorted IDs of the documents that have changed in a time span. known is false if they exceed
+// the limit, if the changes have expired, or if a partition has moved after its epoch in since.
 func (m *Machine) changedIDs(q *ChangesQuery, since map[placement.PartitionID]placement.Epoch) (ids map[placement.PartitionID][]string, known bool, err error) {
 	if !m.changed.after(q.Collection, q.From.Time) {
 		return nil, true, nil
@@ -131,7 +131,7 @@ func (m *Machine) changedIDs(q *ChangesQuery, since map[placement.PartitionID]pl
 		return nil, false, err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	v := m.view.Load() // after the reader: horizons rise before rows go
+	v := m.view.Load() // after the reader: horizons rise before rows are deleted
 	moved := func(p placement.PartitionID) bool { return !v.check(p, since[p]) }
 	if m.unbroken(v, q, q.Partitions) != nil || slices.ContainsFunc(q.Partitions, moved) {
 		return nil, false, nil
@@ -151,7 +151,8 @@ func (m *Machine) changedIDs(q *ChangesQuery, since map[placement.PartitionID]pl
 	return ids, true, nil
 }
 
-// patched is a column with some documents as the snapshot has them; nil: memory has no room for it.
+// patched returns a copy of a column in which the changed documents are read from the snapshot. It returns nil if the
+// copy exceeds the memory budget.
 func (c *columns) patched(old *mvcc.Column, p placement.PartitionID, changed []string) (*mvcc.Column, error) {
 	s := c.s
 	if len(changed) == 0 {
@@ -188,7 +189,7 @@ func (c *columns) patched(old *mvcc.Column, p placement.PartitionID, changed []s
 	return b.Column(s.at), nil
 }
 
-// add gives a builder the fields of a document. False: there will be no column.
+// add adds the fields of a document to a builder. It returns false if the builder has failed.
 func (c *columns) add(b *mvcc.ColumnBuilder, id string, body []byte) bool {
 	if b.Failed() {
 		return false
@@ -207,7 +208,7 @@ func (c *columns) builder(i int) *mvcc.ColumnBuilder {
 	return b
 }
 
-// keep ends a builder that was offered all documents of a partition.
+// keep finishes a builder that has been offered all documents of a partition, and caches its column.
 func (c *columns) keep(i int, b *mvcc.ColumnBuilder) {
 	c.memory().NoteRead(c.keyOf(i))
 	if c.of[i] = b.Column(c.s.at); c.of[i] != nil {
@@ -220,7 +221,8 @@ func (s *snapshot) InColumns(in int) (bool, error) {
 	return c != nil && len(c.of) > 0 && !slices.Contains(c.of, nil), err
 }
 
-// each is Snapshot.ByPartition. It makes columns of the partitions that it reads whole from the engine.
+// each implements Snapshot.ByPartition. It builds columns for the partitions that it reads completely from the
+// engine.
 func (c *columns) each(scan mvcc.Scan, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) (err error) {
 	if inside != "" && len(c.places) > 0 && c.places[0] != scan.Partitions[0] { // it belongs to a partition without rows
 		inside = ""
@@ -258,7 +260,7 @@ func (c *columns) fromEngine(i int, scan *mvcc.Scan, inside string, fn func(plac
 	more, whole := true, inside == ""
 	err = c.s.byPartition(scan, inside, func(p placement.PartitionID, d *api.Document) bool {
 		if whole && c.add(b, d.ID, d.Body) {
-			d.Body = c.body // fn finds the fields sooner there
+			d.Body = c.body // fn finds the fields faster in the projection
 		}
 		more = fn(p, d)
 		return more
@@ -269,13 +271,14 @@ func (c *columns) fromEngine(i int, scan *mvcc.Scan, inside string, fn func(plac
 	return more, err
 }
 
-// filling makes columns of the entries of an index, for the partitions that have none. Nil makes none.
+// columnFiller builds the missing columns from the entries of an index scan. A nil columnFiller builds none.
 type filling struct {
 	*columns
-	builders []*mvcc.ColumnBuilder // of places; nil: there will be no new column
+	builders []*mvcc.ColumnBuilder // parallel to partitions; nil: no new column
 }
 
-// fillingOf is nil unless a search meets every document once, and its entries store all that is read.
+// newColumnFiller returns nil unless the scan visits every document once, and the entries store all fields that are
+// read.
 func (s *snapshot) fillingOf(in int, x *plan.Index, keys *index.Range) (*filling, error) {
 	reads := s.of.Ranges[in].Reads
 	if reads == nil || !bytes.Equal(keys.From, index.All.From) || !bytes.Equal(keys.To, index.All.To) ||
@@ -310,7 +313,7 @@ func (f *filling) see(e *IndexEntry) {
 	}
 }
 
-// end keeps the columns if all entries were seen.
+// end caches the columns if the scan has visited all entries.
 func (f *filling) end(all bool) {
 	if f == nil {
 		return

@@ -15,11 +15,9 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// TestReadersBesideWriter reads in every way while entries are applied,
-// flushed, exported and replaced. Two documents are written by every entry
-// with the same number: a read at one timestamp must find them equal, and
-// whoever has seen an applied index must find what it did. Short documents are
-// read from memory, where they are remembered; the long ones are not.
+// TestReadersBesideWriter reads in every way while entries are applied, flushed, exported and replaced. Every entry
+// writes the same number to two documents. A read at one timestamp must find them equal, and a reader that has seen
+// an applied index must find its effects. Short documents are read from the cache, and long ones from the engine.
 func TestReadersBesideWriter(t *testing.T) {
 	t.Run("long", func(t *testing.T) { readersBesideWriter(t, 1000, testutil.Rounds[uint64](150, 48)) })
 	t.Run("short", func(t *testing.T) { readersBesideWriter(t, 10, testutil.Rounds[uint64](1000, 300)) })
@@ -150,8 +148,7 @@ type discard struct{}
 
 func (discard) Write(p []byte) (int, error) { return len(p), nil }
 
-// TestAnswersAreCopies: what a read answers is the caller's, and not a window
-// into the engine's memory.
+// TestAnswersAreCopies: the result of a read belongs to the caller, and does not alias the engine's memory.
 func TestAnswersAreCopies(t *testing.T) {
 	r := newReplica(t, nil)
 	k := ReadKey{Partition: 1, Epoch: 1, Collection: 1, ID: "a"}
@@ -183,11 +180,9 @@ func TestAnswersAreCopies(t *testing.T) {
 	}
 }
 
-// TestEffectAndIndexAreOne looks at the rows themselves beside a writer. An
-// effect and the applied index that says it was made lie in one storage batch:
-// whatever state of the engine a flush or a snapshot catches, no document is
-// newer than the clock beside the applied index. (A crash between two batches
-// would leave an effect that the log makes again.)
+// TestEffectAndIndexAreOne reads the raw rows beside a writer. An effect and its applied index are in one storage
+// batch. So in any state that a flush or a snapshot captures, no document is newer than the stored clock. (A crash
+// between two batches would leave an effect that the log then applies again.)
 func TestEffectAndIndexAreOne(t *testing.T) {
 	r := newReplica(t, nil)
 	r.mustApply(mustEntry(t, 1, Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{1}}}))

@@ -17,42 +17,43 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Departure reads a partition's rows for another group, while they change.
+// PartitionExport reads a partition's rows for a move, while writes continue. Successive calls of Next return:
+//  1. All rows, each as it is when it is read.
+//  2. The rows that have changed since, in rounds.
+//  3. After MoveFence is applied, the remaining changes.
 //
-//	Next … all rows, as each of them is when it is read ─► Next … what has changed since ─► MoveFence is applied ─► Next … the rest
-//
-// Apply notes which rows it changes from the beginning on, so each chunk is read from the
-// state of its moment. The leader alone has one: if another one leads, the move begins anew.
+// Apply reports every changed key from the start of the export on, so the chunks need no common snapshot. The export
+// exists only in the leader's memory. After a leader change, the move starts again.
 type Departure struct {
 	m *Machine
 	p placement.PartitionID
 
-	// The walk: kinds that are left, and where it is in the first of them.
+	// The initial scan: the remaining kinds of rows, and the position in the first of them.
 	kinds []mvcc.Kind
-	end   []byte // nil: at the end of the kind; the walk goes back from there
+	end   []byte // the scan runs backward from here; nil: from the end of the kind
 
-	// What is left of a round of changes.
+	// The unsent part of the current round of changes.
 	ranges  [][2]string
 	sets    []string // in the order in which they are sent
 	deletes []string
 	sizes   map[string]int // of sets
-	left    int            // the sum of those that are left
+	left    int            // total size of the unsent sets
 
 	// indexBytes is what the rows of one call of Next change in the target's text and search indexes.
 	indexBytes int
 
-	broken atomic.Bool // the rows were replaced
+	broken atomic.Bool // the rows were replaced or erased
 
 	mu      sync.Mutex
 	changed map[string]int // guarded by mu; keys without the group, and the sizes of their rows
-	fresh   int            // guarded by mu; the sum of changed
+	fresh   int            // guarded by mu; total size of changed
 	removed [][2]string    // guarded by mu; ranges
 }
 
-// ErrDeparting: the partition has a departure already.
+// ErrAlreadyExporting means that the partition already has a PartitionExport.
 var ErrDeparting = errors.New("fsm: the partition is moving already")
 
-// Depart begins a departure. A partition has one at a time.
+// ExportPartition starts an export. A partition can have only one at a time.
 func (m *Machine) Depart(p placement.PartitionID) (*Departure, error) {
 	m.applyMu.Lock() // no batch is being committed
 	defer m.applyMu.Unlock()
@@ -65,15 +66,15 @@ func (m *Machine) Depart(p placement.PartitionID) (*Departure, error) {
 
 var errBroken = errors.New("fsm: the replica has got a snapshot while a partition was leaving")
 
-// Close ends it.
+// Close ends the export.
 func (d *Departure) Close() { d.m.departing.CompareAndDelete(d.p, d) }
 
-// departures yields those that are in progress.
+// eachExport yields the exports in progress.
 func (m *Machine) departures(yield func(*Departure) bool) {
 	m.departing.Range(func(_, d any) bool { return yield(d.(*Departure)) && !mutant.On(mutant.MoveNotesOne) })
 }
 
-// note is told of every batch, when it is readable.
+// note records the partition's keys that a batch has changed. Apply calls it once the batch is readable.
 func (d *Departure) note(b *mvcc.Batch) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -91,31 +92,30 @@ func (d *Departure) note(b *mvcc.Batch) error {
 	})
 }
 
-// Lag is how many changes of rows wait to be sent; walked: all rows were sent once.
+// Lag returns the number of unsent row changes. walked reports whether the initial scan is complete.
 func (d *Departure) Lag() (changes int, walked bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return len(d.changed) + len(d.removed) + len(d.sets) + len(d.deletes) + len(d.ranges), len(d.kinds) == 0
 }
 
-// Backlog is about how many bytes of changed rows wait to be sent. Who calls Next may ask.
+// Backlog estimates the bytes of unsent row changes. Only the goroutine that calls Next may call it.
 func (d *Departure) Backlog() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.left + d.fresh
 }
 
-// moveIndexBytes ends the rows of a step, once they change so many bytes in text and search indexes.
+// moveIndexBytes ends a step once its rows change that many bytes in text and search indexes.
 const moveIndexBytes = 8 << 20
 
-// Next is the next rows for MoveRows, of about so many bytes; nil: there is nothing to send
-// now.
+// Next returns about most bytes of rows for a MoveRows, or nil if there is currently nothing to send.
 func (d *Departure) Next(most int) (rows []byte, err error) {
 	if d.broken.Load() {
 		return nil, errBroken
 	}
 	if len(d.kinds) == 0 && len(d.ranges)+len(d.sets)+len(d.deletes) == 0 {
-		d.round() // before there is the reader, which has to have what was noted
+		d.round() // before the reader is opened, so that it sees the noted changes
 	}
 	r, err := d.m.reader()
 	if err != nil {
@@ -138,8 +138,8 @@ func (d *Departure) Next(most int) (rows []byte, err error) {
 	return rows, nil
 }
 
-// walk takes rows of the first kind that is left, the last ones first: so the older versions
-// of a document come before the newer ones.
+// scanRows continues the initial scan of the first remaining kind. It scans backward, so that a document's older
+// versions precede its newer ones.
 func (d *Departure) walk(r *mvcc.Reader, rows []byte, most int) ([]byte, error) {
 	start, end := mvcc.PartitionSpan(d.m.group, d.kinds[0], d.p)
 	if d.end != nil {
@@ -161,8 +161,8 @@ func (d *Departure) walk(r *mvcc.Reader, rows []byte, most int) ([]byte, error) 
 	return rows, err
 }
 
-// round takes what was noted. Ranges go first, then rows that are there, and then those that
-// are not: the target looks at a document's older version to keep its indexes.
+// round starts a round with the noted changes. Range deletions are sent first, then existing rows, then deleted rows,
+// because the target needs a document's older version to update its indexes.
 func (d *Departure) round() {
 	d.mu.Lock()
 	changed, fresh, removed := d.changed, d.fresh, d.removed
@@ -206,7 +206,7 @@ func (d *Departure) changes(r *mvcc.Reader, most int) (rows []byte, err error) {
 	return rows, nil
 }
 
-// isFull reports whether a row of a size must wait for the next step.
+// isFull reports whether a row of this size must wait for the next step.
 func (d *Departure) isFull(rows []byte, size, most int) bool {
 	return len(rows) > 0 && (len(rows)+size > most || d.indexBytes >= moveIndexBytes)
 }
@@ -246,13 +246,12 @@ func (d *Departure) measure(key, value []byte) (err error) {
 	return nil
 }
 
-// importedIndex marks the log index at the end of a key that another group's log has given:
-// no index of the target's own log is as large.
+// importedIndex marks a key suffix that was derived from another group's log index. No index of the target's own log
+// is that large.
 const importedIndex = 1 << 63
 
-// sentKey is a row's key in the target. Answers and changes have the log index of the entry
-// that has written them, so that keys differ; there it is a number that the target does not
-// use itself.
+// sentKey returns a row's key at the target. The keys of results and changes end with the log index of their
+// checkpoint, which makes them unique. sentKey replaces it with a number that the target does not use.
 func (d *Departure) sentKey(rest string) []byte {
 	key := []byte(rest)
 	if k := mvcc.Kind(key[0]); k != mvcc.KindAnswers && k != mvcc.KindChanges {
@@ -266,8 +265,8 @@ func (d *Departure) sentKey(rest string) []byte {
 	return key
 }
 
-// MoveState is what the target has to know to go on with the partition. It is asked for when
-// MoveFence is applied, and before, to find out whether the target would take it.
+// MoveState returns the state that the target of a move must adopt. The source's leader calls it after MoveFence is
+// applied, and also before, to check whether the target would accept the partition.
 func (m *Machine) MoveState(p placement.PartitionID) (s MoveState, err error) {
 	r, err := m.reader()
 	if err != nil {

@@ -10,17 +10,17 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// A dropped collection is gone for everybody at once. Its documents' versions and the order of
-// its changes stay while a hold reaches back behind the drop: a feed has yet to read them.
+// A dropped collection becomes inaccessible at once. Its versions and its change log are retained while a lease on
+// all collections is older than the drop, because a change stream has yet to read them.
 //
-//	Drop ──► dropped, nothing left
-//	    └──► dropped, kept ──► the last such hold has moved on or ended ──► Drop ──► nothing left
+//	Drop ──► purged
+//	   └───► retained ──► the last such lease has advanced or ended ──► Drop ──► purged
 //
-// A transaction that was committed before the drop may be resolved after it: from cluster level 3 on
-// its versions are written to what is kept.
+// A transaction that committed before the drop may be resolved after it. From cluster level 3 on, its versions are
+// added to the retained collection.
 //
-// The leader proposes the second Drop (Machine.Forsaken). Entries of unique values and of indexes
-// go with the first: only changes are read of what is kept.
+// The leader proposes the second Drop (Machine.PurgeableCollections). The first one already removes the indexes and
+// the unique index entries, because only the changes of a retained collection are read.
 
 func (a *applier) drop(d *Drop) error {
 	at, kept := a.view.kept[d.Collection]
@@ -33,8 +33,8 @@ func (a *applier) drop(d *Drop) error {
 			at = max(at, a.meta.ceiling) // prepared writes have no timestamp yet
 		}
 		if a.level() >= placement.Level4 {
-			// A group without writes since a hold began keeps the collection too. So a reader can tell
-			// "no changes" from "changes are lost".
+			// A group without writes since a lease began retains the collection too. So a reader can tell "no
+			// changes" from "changes are lost".
 			for id, l := range a.view.leases {
 				if id.Collection == 0 && l.Ended == LeaseLive {
 					at = max(at, l.At+1)
@@ -75,12 +75,12 @@ func (a *applier) drop(d *Drop) error {
 	if err := a.dropIndexes(d.Collection); err != nil {
 		return err
 	}
-	// Its entries go with it. Most collections have none.
+	// Remove its unique index entries too. Most collections have none.
 	return a.removeAll(unique.Entries(d.Collection), false)
 }
 
-// keepDropped keeps what has arrived of a dropped collection, if a hold reaches back behind it. The
-// group itself may have had nothing to keep, or less.
+// keepDropped retains the rows of a dropped collection that a move has brought, if a lease on all collections needs
+// them. The group itself may have retained nothing, or only up to an earlier timestamp.
 func (a *applier) keepDropped(c placement.CollectionID) error {
 	if !a.view.dropped.Has(c) || !a.view.holds(a.meta.clock) || mutant.On(mutant.DropUnheld) {
 		return nil
@@ -88,7 +88,7 @@ func (a *applier) keepDropped(c placement.CollectionID) error {
 	return a.keepUntil(c, a.meta.clock)
 }
 
-// keepUntil keeps a dropped collection for holds that reach back behind a time.
+// keepUntil retains a dropped collection for the leases that are older than at.
 func (a *applier) keepUntil(c placement.CollectionID, at hlc.Timestamp) error {
 	a.fork().kept[c] = at
 	a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindDropped, uint32(c))
@@ -96,7 +96,7 @@ func (a *applier) keepUntil(c placement.CollectionID, at hlc.Timestamp) error {
 	return a.set(a.key, a.row)
 }
 
-// holds says whether a lease on all collections reaches back behind a time.
+// leaseRetains reports whether a live lease on all collections is older than at.
 func (v *view) holds(at hlc.Timestamp) bool {
 	for id, l := range v.leases {
 		if id.Collection == 0 && l.Ended == LeaseLive && l.At < at {
@@ -106,13 +106,14 @@ func (v *view) holds(at hlc.Timestamp) bool {
 	return false
 }
 
-// isGone says that a collection was dropped and nothing of it is kept.
+// isPurged reports whether a collection was dropped and is not retained.
 func (v *view) isGone(c placement.CollectionID) bool {
 	_, kept := v.kept[c]
 	return !kept && v.isDropped(c)
 }
 
-// Forsaken are the dropped collections that are kept and that no hold needs any more.
+// PurgeableCollections returns the retained dropped collections that no lease and no prepared transaction needs any
+// more.
 func (m *Machine) Forsaken() (all []placement.CollectionID) {
 	v := m.view.Load()
 	for c, at := range v.kept {

@@ -13,26 +13,25 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// How a transaction has ended at a partition is kept among the answers to
-// requests, under its ID, and is forgotten with them. Home's commit is an answer
-// like any other, with a time and no version. A tombstone (a participant that is
-// done or has refused, home that has aborted) is an end:
+// The outcome of a transaction at a partition is stored among the results of requests, under the transaction's ID,
+// and expires with them. A commit at the coordinator partition is an ordinary result, with a timestamp and no
+// version. The other outcomes (Done or VotedNo at a participant, Aborted at the coordinator partition) are
+// tombstones:
 //
-//	| flags u8 = 8 | tombstone, as package txn has it |
+//	| flags u8 = 8 | txn.Tombstone |
 //
-// So all of it begins in the tail of its entry, and an ID may have an answer, a
-// participant's end and home's end in one partition.
+// All of them start in the entry metadata. In one partition, an ID may have a result, a participant's outcome and the
+// coordinator partition's outcome.
 
-// answerEnd are the flags of an end. No answer has this one.
+// resultOutcome is the flags byte of an outcome. No result of a request has this flag.
 const answerEnd = 1 << 3
 
-// subject is what something that is kept under an ID is about; a set of them,
-// what is looked for.
+// resultKind classifies what is stored under an ID. A lookup takes a set of kinds.
 type subject byte
 
 const (
-	ofRequest     subject = 1 << iota // the answer to a request, or home's commit
-	ofParticipant                     // Done or Refused
+	ofRequest     subject = 1 << iota // the result of a request, or a commit at the coordinator partition
+	ofParticipant                     // Done or VotedNo
 	ofHome                            // Aborted
 )
 
@@ -62,7 +61,7 @@ func decodeEnd(b []byte) (txn.State, error) {
 	return t.State, nil
 }
 
-// decodeDecision is what home has said, by what is kept under the ID.
+// decodeDecision decodes the decision that the coordinator partition has stored under a transaction's ID.
 func decodeDecision(b []byte) (txn.Answer, error) {
 	if subjectOf(b) != ofRequest {
 		state, err := decodeEnd(b)
@@ -75,8 +74,8 @@ func decodeDecision(b []byte) (txn.Answer, error) {
 	return txn.Answer{State: txn.Committed, At: hlc.Timestamp(known.Wire.Time)}, nil
 }
 
-// end keeps how a transaction has ended at a partition: Aborted at home, Done
-// or Refused at a participant.
+// storeOutcome stores the outcome of a transaction at a partition: Aborted at the coordinator partition, Done or
+// VotedNo at a participant.
 func (a *applier) end(k txnKey, state txn.State) {
 	id := api.RequestID(k.id)
 	a.m.requests.add(&id)
@@ -94,7 +93,7 @@ func (a *applier) end(k txnKey, state txn.State) {
 	a.foldAnswer(t.answers[start:])
 }
 
-// endAt looks for the end at a participant.
+// participantOutcome returns the stored outcome of a transaction at a participant, unless its ID has expired.
 func (a *applier) endAt(k txnKey) (txn.State, bool, error) {
 	if a.expired(k.id) {
 		return 0, false, nil
@@ -108,20 +107,19 @@ func (a *applier) endAt(k txnKey) (txn.State, bool, error) {
 	return state, err == nil, err
 }
 
-// shownTail is how much of the tail readers may look at. What an entry leaves is
-// shown when its batch is readable, and is taken off when the rows that an entry
-// has sealed it into are: so who looks here first, and then into the rows, misses
-// nothing.
+// publishedMetadata is the part of the entry metadata that readers may use. An entry's results are published once its
+// batch is readable, and are removed once their checkpointed rows are readable. So a reader that searches here first
+// and the rows second misses nothing.
 //
-// The lock also guards the tail's answers and their table: Apply changes them
-// under it, and looks at them without.
+// The lock also guards entryMetadata.results and entryMetadata.table. Apply modifies them under the lock, and reads
+// them without it.
 type shownTail struct {
 	sync.RWMutex
-	answers  int           // so many bytes of them
-	requests hlc.Timestamp // the horizon of request IDs; it moves after locks do
+	answers  int           // length of the published prefix of entryMetadata.results
+	requests hlc.Timestamp // the request horizon; published after the lock table
 }
 
-// showTail is called when the batch is readable.
+// publishMetadata publishes the batch's results. The batch must be readable.
 func (a *applier) showTail() {
 	if a.sealed {
 		a.emptyTail()
@@ -131,7 +129,7 @@ func (a *applier) showTail() {
 	a.m.shown.answers, a.m.shown.requests = len(a.m.tail.answers), a.meta.requests
 }
 
-// emptyTail takes everything off that is sealed.
+// resetMetadata empties the entry metadata after a checkpoint.
 func (a *applier) emptyTail() {
 	a.m.shown.Lock()
 	defer a.m.shown.Unlock()
@@ -141,7 +139,7 @@ func (a *applier) emptyTail() {
 	a.tailStart, a.changesStart = 0, 0
 }
 
-// takeTail begins with what was stored.
+// setMetadata replaces the entry metadata with what was loaded from the rows.
 func (m *Machine) takeTail(t *tail, at *meta) {
 	m.shown.Lock()
 	defer m.shown.Unlock()
@@ -149,7 +147,7 @@ func (m *Machine) takeTail(t *tail, at *meta) {
 	m.shown.answers, m.shown.requests = len(t.answers), at.requests
 }
 
-// told is what the tail says of an ID to readers, and the horizon of request IDs.
+// publishedResult searches the published entry metadata for an ID. It also returns the request horizon.
 func (m *Machine) told(k *requestKey, of subject) (answer []byte, found bool, requests hlc.Timestamp) {
 	m.shown.RLock()
 	defer m.shown.RUnlock()
@@ -159,26 +157,26 @@ func (m *Machine) told(k *requestKey, of subject) (answer []byte, found bool, re
 	return bytes.Clone(answer), found, m.shown.requests
 }
 
-// toldAll is all that the tail says to readers, as its rows have it.
+// publishedResults returns a copy of all published results, encoded as in the metadata rows, and the request horizon.
 func (m *Machine) toldAll() (answers []byte, requests hlc.Timestamp) {
 	m.shown.RLock()
 	defer m.shown.RUnlock()
 	return bytes.Clone(m.tail.answers[:m.shown.answers]), m.shown.requests
 }
 
-// Decision is what home knows of a transaction: Committed, Aborted, Expired,
-// Staged, or None, which is undecided. That this replica knows all of it is for
-// ReadIndex to say.
+// Decision returns the status of a transaction at its coordinator partition: Committed, Aborted, Expired, Staged, or
+// None if it is undecided. It reads the applied state, so the caller must first ensure with ReadIndex that this
+// replica is up to date.
 func (m *Machine) Decision(home placement.PartitionID, epoch placement.Epoch, id txn.ID) (answer txn.Answer, err error) {
 	applied := m.Applied()
 	if err := m.check(home, epoch); err != nil {
 		return answer, err
 	}
-	if err := m.Here(applied, home); err != nil { // the table may not have what has come with it
+	if err := m.Here(applied, home); err != nil { // the lock table may lack the partition's records
 		return answer, err
 	}
-	// The table before the tail, and the tail before the rows: what leaves the one
-	// is in the next.
+	// Search the lock table, the entry metadata and the rows in this order. A decision enters the next of these
+	// before it leaves the previous one.
 	if answer, found := m.unfinished(txnKey{home, id}); found {
 		return answer, nil
 	}
@@ -187,7 +185,7 @@ func (m *Machine) Decision(home placement.PartitionID, epoch placement.Epoch, id
 	b, found, requests := m.told(&k, ofRequest|ofHome)
 	switch {
 	case hlc.Timestamp(id.Time) < requests:
-		// What was decided meanwhile, and is below the horizon, is in the table or settled.
+		// A decision that was made meanwhile and is below the horizon is either in the lock table or fully resolved.
 		if answer, found := m.unfinished(txnKey{home, id}); found {
 			return answer, nil
 		}
@@ -208,13 +206,13 @@ func (m *Machine) Decision(home placement.PartitionID, epoch placement.Epoch, id
 		return decodeDecision(b)
 	}
 	if _, _, requests = m.told(&k, 0); hlc.Timestamp(id.Time) < requests {
-		return m.Decision(home, epoch, id) // its row may have gone while it was looked for
+		return m.Decision(home, epoch, id) // its row may have been deleted during the search
 	}
 	return txn.Answer{}, nil
 }
 
-// unfinished is what home's table says of a transaction: Committed, as long as
-// not all participants have resolved, or Staged.
+// unfinished returns the status of a transaction in the coordinator partition's lock table: Staged, or Committed
+// until all participants have resolved it.
 func (m *Machine) unfinished(k txnKey) (answer txn.Answer, found bool) {
 	m.locks.mu.RLock()
 	defer m.locks.mu.RUnlock()

@@ -22,8 +22,8 @@ type ended struct {
 	at   []TxnTrace // by partition
 }
 
-// askOfEnds asks for every way in which a machine can tell how these have ended:
-// commands, and reads. Below the horizon all that it says is that it is over.
+// askOfEnds queries the outcomes of these transactions in every way: by commands and by reads. Below the horizon, the
+// only response is that the transaction is over.
 func askOfEnds(r *replica, now hlc.Timestamp, index uint64, horizon uint64, all ...ended) error {
 	var cs []Command
 	var want []txn.State
@@ -65,9 +65,8 @@ func askOfEnds(r *replica, now hlc.Timestamp, index uint64, horizon uint64, all 
 	return nil
 }
 
-// TestEndsSurvive asks again for how every transaction has ended: out of the
-// tail and sealed; in the same machine, after a restart, and in a copy; before
-// and after a horizon.
+// TestEndsSurvive queries the outcome of every transaction: in the entry metadata and checkpointed; in the same state
+// machine, after a restart, and after a Raft snapshot; before and after a horizon.
 func TestEndsSurvive(t *testing.T) {
 	for seed := range testutil.Rounds[uint64](20, 6) {
 		rng := rand.New(rand.NewPCG(seed, 13))
@@ -110,7 +109,7 @@ func TestEndsSurvive(t *testing.T) {
 			case 1:
 				step(&x, other, txn.Refused, Txn{Poll: &Poll{Deny: true}})
 				step(&x, home, txn.Aborted, Txn{Reject: &Reject{}})
-			case 2: // of one group: what it did at the other partition is not answered
+			case 2: // in one group: its outcome at the other partition is not returned
 				step(&x, home, txn.Committed, Txn{Commit: &Commit{Parts: []PartitionPart{{home, mine}, {other, its}}}})
 				x.at = append(x.at, TxnTrace{ID: x.id, Partition: other, State: txn.Done})
 			case 3:
@@ -153,9 +152,9 @@ func TestEndsSurvive(t *testing.T) {
 	}
 }
 
-// TestDecisionsBesideWriter asks readers' way, beside a writer that aborts and
-// commits, seals, and now and then is replaced by a copy: what was answered once
-// is never unknown again, and nothing is shown that is not there.
+// TestDecisionsBesideWriter reads decisions beside a writer that aborts, commits, checkpoints, and is sometimes
+// replaced by a Raft snapshot. A decision that was returned once never becomes unknown, and none is returned that
+// does not exist.
 func TestDecisionsBesideWriter(t *testing.T) {
 	r, twin := newReplica(t, nil), newReplica(t, nil)
 	own := mustEntry(t, 1, Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{0, 1}}})
@@ -236,9 +235,8 @@ func TestDecisionsBesideWriter(t *testing.T) {
 	}
 }
 
-// TestStagedIsNeverUndecided asks for what is staged while it is confirmed and
-// forgotten: its client may know already that it is committed, so nobody is told
-// that it is undecided, however long he is stopped on his way.
+// TestStagedIsNeverUndecided reads the status of a staged transaction while it is confirmed and forgotten. Its client
+// may already know that it is committed, so no reader may see it as undecided, however long that reader is paused.
 func TestStagedIsNeverUndecided(t *testing.T) {
 	r := newReplica(t, nil)
 	r.mustApply(mustEntry(t, 1, Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{0, 1}}}))
@@ -277,9 +275,8 @@ func TestStagedIsNeverUndecided(t *testing.T) {
 	bg.Wait()
 }
 
-// TestTailShownUntilSealed stops between the steps of an entry that seals: what
-// was decided before is told at each of them, what it decides itself when its
-// batch is readable.
+// TestTailShownUntilSealed pauses between the steps of a checkpoint. Earlier decisions are visible at each step, and
+// the entry's own ones once its batch is readable.
 func TestTailShownUntilSealed(t *testing.T) {
 	r := newReplica(t, nil)
 	r.mustApply(mustEntry(t, 1, Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{0}}}))
@@ -323,8 +320,8 @@ func TestTailShownUntilSealed(t *testing.T) {
 	r.verify()
 }
 
-// TestManyEndsInOneEntry: a commit leaves an end in each partition, so an entry
-// may leave more than a tail usually has in all.
+// TestManyEndsInOneEntry: a commit stores an outcome in each partition, so one entry may store more than usually
+// accumulate between two checkpoints.
 func TestManyEndsInOneEntry(t *testing.T) {
 	r := newReplica(t, nil)
 	m := r.openWhole()

@@ -22,21 +22,21 @@ import (
 //
 //	write    partition, epoch, collection, max bytes uvarint | op u8 | flags u8 |
 //	         if-version, restore-version uvarint | request time u64 | random 16 |
-//	         id length uvarint, id | body length uvarint, body | with its flag: who, as length uvarint and text |
+//	         id length uvarint, id | body length uvarint, body | with its flag: user, as length uvarint and text |
 //	         with its flag: creation time uvarint | with its flag: paths length uvarint, paths |
 //	         with its flag: base u64
 //	own      epoch uvarint | n uvarint | partition uvarint ...
 //	ceiling  to u64
-//	promise  to u64 | epoch uvarint | n uvarint | partition uvarint ...
+//	close    to u64 | epoch uvarint | n uvarint | partition uvarint ...
 //	horizon  request IDs u64 | n uvarint | (collection uvarint, at u64) ...
-//	moment   elapsed milliseconds, clock, youngest u64
+//	marker   elapsed milliseconds, clock, newest request u64
 //	collect  n uvarint | (length uvarint, key) ...
 //	drop     collection uvarint
 //	digest   at uvarint | value u64
 //	raise    to uvarint
 //	mark     id 16 | flags u8 | from, to, bucket, rate uvarint
 //	lease    reader 16 | collection uvarint | at u64 | seconds, quota uvarint | owner length uvarint, owner
-//	end      reader 16 | collection, renewals uvarint | why u8
+//	end      reader 16 | collection, renewals uvarint | reason u8
 //	indexes  collection, at, epoch, n uvarint | (number uvarint, definition (package index)) ... | if audited: name
 //	audit    n uvarint | (length uvarint, record (client/audit)) ...
 //	trim     number uvarint
@@ -45,10 +45,10 @@ import (
 //
 // and those of transactions, which all begin with ID 24 | partition, epoch uvarint:
 //
-//	prepare  home uvarint | deadline, born u64 | part (package txn)
+//	prepare  coordinator partition uvarint | deadline, first attempt u64 | part (package txn)
 //	decide   largest prepare timestamp u64 | n uvarint | participant uvarint ... | part
 //	resolve  committed u8 | C u64
-//	settle   abort u8 | raise u64
+//	push     abort u8 | raise u64
 //	commit   n uvarint | (partition uvarint, part) ...
 //	forget   nothing
 //	stage    as prepare, and before it: participants uvarint, partition uvarint ...
@@ -60,8 +60,8 @@ import (
 //
 // The steps of a partition's move are in move.go.
 //
-// Fixed numbers are big endian. A change to any of this is a new format or a
-// new kind: entries outlive the program that wrote them.
+// Fixed-size numbers are big endian. Any change needs a new format or a new kind, because entries outlive the release
+// that wrote them.
 const entryFormat = 1
 
 // MaxCommands is how many commands one entry can hold.
@@ -82,7 +82,7 @@ const (
 	kindPromise commandKind = 9
 	kindRaise   commandKind = 10
 	kindLease   commandKind = 11
-	kindEnd     commandKind = 12 // of a lease
+	kindEnd     commandKind = 12 // ends a lease
 	kindMoment  commandKind = 13
 
 	kindPrepare commandKind = 16
@@ -113,7 +113,7 @@ const (
 
 	kindAudit     commandKind = 42
 	kindTrimAudit commandKind = 43
-	// kindSetAudited is kindSetIndexes of a collection whose writes are audited.
+	// kindSetAudited is kindSetIndexes for a collection whose writes are audited.
 	kindSetAudited commandKind = 44
 	// kindSetBound is kindSetAudited, whose name may be empty, and the bound; from cluster level 4 on.
 	kindSetBound commandKind = 45
@@ -130,7 +130,7 @@ const (
 	flagAbsent    = api.CondAbsent
 	flagPresent   = api.CondPresent
 	flagReturnDoc = 1 << 7
-	flagBy        = 1 << 6 // it says who writes
+	flagBy        = 1 << 6 // the write names its user
 	flagRestored  = 1 << 5 // it has a creation time; from cluster level 4 on
 	flagPaths     = 1 << 4 // from cluster level 4 on
 	flagEvaluated = 1 << 3 // it has a base; from cluster level 4 on
@@ -142,11 +142,11 @@ const (
 const (
 	commandHead  = 1 + 8
 	minWrite     = commandHead + 4 + 2 + 2 + 8 + 16 + 2
-	maxKeyLength = 4 << 10 // a document's key with every byte of its ID escaped is below
+	maxKeyLength = 4 << 10 // exceeds a document's key even if every byte of its ID is escaped
 )
 
-// AppendEntry appends an entry's bytes. It fails for what could not be read
-// back: no command, too many, or one without exactly one pointer set.
+// AppendEntry appends the encoding of an entry. It fails for what could not be decoded again: no command, too many
+// commands, or a command that fails Check.
 func AppendEntry(dst []byte, commands []Command) ([]byte, error) {
 	if len(commands) == 0 || len(commands) > MaxCommands {
 		return dst, fmt.Errorf("fsm: an entry holds 1 to %d commands, not %d", MaxCommands, len(commands))
@@ -163,8 +163,8 @@ func AppendEntry(dst []byte, commands []Command) ([]byte, error) {
 	return dst, nil
 }
 
-// Check says whether AppendEntry takes the command, so that a bad one can be
-// refused before it is packed with others.
+// Check returns an error if AppendEntry would not accept the command. So an invalid command can be rejected before it
+// is batched with others.
 func (c *Command) Check() error {
 	set := 0
 	for _, s := range [...]bool{c.Write != nil, c.Own != nil, c.Ceiling != nil, c.Horizon != nil, c.Collect != nil, c.Drop != nil, c.Digest != nil, c.Mark != nil, c.Promise != nil, c.Txn != nil, c.Raise != nil, c.Lease != nil, c.EndLease != nil, c.Moment != nil, c.SetIndexes != nil, c.BuildIndex != nil, c.Move != nil, c.Audit != nil, c.TrimAudit != nil, c.Erase != nil} {
@@ -196,7 +196,7 @@ func (c *Command) Check() error {
 	return nil
 }
 
-// EncodedLen is about what the command adds to an entry: never less.
+// EncodedLen returns an upper estimate of the command's size in an entry.
 func (c *Command) EncodedLen() int {
 	const varints = 10
 	switch {
@@ -391,14 +391,14 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 	return dst, nil
 }
 
-// DecodeEntry reads an entry. The commands' IDs, bodies and keys are parts of
-// data, which must not change while they are used.
+// DecodeEntry decodes an entry. The commands' IDs, bodies and keys alias data, which must not change while they are
+// in use.
 func DecodeEntry(data []byte) ([]Command, error) {
 	var d entryDecoder
 	return d.decode(data)
 }
 
-// entryDecoder decodes one entry after the other into the same memory.
+// entryDecoder decodes successive entries, and reuses its memory for each.
 type entryDecoder struct {
 	txn.Reader
 	commands []Command

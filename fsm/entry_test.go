@@ -292,8 +292,8 @@ func FuzzDecodeEntry(f *testing.F) {
 	})
 }
 
-// FuzzApply feeds entries that decode to a machine: whatever they say, it
-// answers or refuses, its counts stay true, and a second machine agrees.
+// FuzzApply applies arbitrary decodable entries. The state machine returns a result or a rejection, its counts stay
+// correct, and a second one agrees.
 func FuzzApply(f *testing.F) {
 	own := Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{0, 1, 270}}}
 	for i, c := range append([][]Command{everyCommand()}, split(everyCommand())...) {

@@ -10,8 +10,8 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// A query may find its documents by the entries of a unique or global index. Its transaction then depends on
-// a range of those entries, which protects it only while all writes keep them.
+// A query may find its documents by the entries of a unique or global index. Its transaction then depends on a range
+// of those entries, which protects it only while all writes maintain them.
 
 // staleEntries returns a conflict if a range is of entries that the group has removed, or that may have been
 // replaced since the epoch.
@@ -67,7 +67,7 @@ func (a *applier) withGlobal(x *groupIndex, global bool) (*groupIndex, error) {
 		return &changed, err
 	}
 	a.rebound = true // optimistic reads of the entries fail
-	a.sealNow = true // the tail's changes of the entries must not outlast them
+	a.sealNow = true // the entries' changes in the entry metadata must not outlast them
 	a.fork()
 	return &changed, a.removeAll(unique.IndexEntries(x.id), false)
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Erase removes the oldest versions of documents whatever horizons and leases say, with their index entries
-// and their IDs in change records. It also writes a checkpoint and clears the metadata of earlier entries.
+// Erase removes the oldest versions of documents regardless of horizons and leases, with their index entries and
+// their IDs in change records. It also writes a checkpoint and clears the metadata of earlier entries.
 //
 //	| epoch, n uvarint | that many: partition, collection uvarint | length uvarint, ID | through u64 | newest u8 |
 //
@@ -39,7 +39,7 @@ type Erasure struct {
 	Newest     NewestRule
 }
 
-// NewestRule says whether an Erasure may remove the newest version, and with it the ID.
+// NewestRule determines whether an Erasure may remove the newest version, and with it the ID.
 type NewestRule uint8
 
 // The numbers are on disk.
@@ -83,7 +83,7 @@ func (d *entryDecoder) erase() *Erase {
 	return e
 }
 
-// eraser is the work of one Erase. It reads the rows from before its entry, which has no other command.
+// eraser holds the state of one Erase. It reads the rows from before its entry, which has no other command.
 type eraser struct {
 	*applier
 	rows  *mvcc.Reader
@@ -194,7 +194,7 @@ func (x *eraser) document(e *Erasure, placeholder string) (done bool, err error)
 	for _, entry := range slices.Sorted(maps.Keys(entries)) {
 		err = errors.Join(err, x.trimEntry([]byte(entry), remaining))
 	}
-	// The target of a move keeps its indexes only for versions that arrive, so the move starts again.
+	// The target of a move updates its indexes only for versions that arrive, so the move starts again.
 	if d, leaving := x.m.departing.Load(e.Partition); leaving {
 		d.(*Departure).broken.Store(true)
 	}
@@ -317,7 +317,7 @@ func (x *eraser) rewriteResultRow(p placement.PartitionID, key, row []byte) erro
 	return x.set(key, append(binary.AppendUvarint([]byte{answersFormat}, n), list...))
 }
 
-// forgetDerived drops what the replica has computed from versions that may be gone.
+// dropDerived drops the caches and statistics that were computed from versions that may be erased.
 func (m *Machine) forgetDerived(clock hlc.Timestamp) {
 	m.columnLife.Store(m.engine.Columns().NewLife())
 	m.images.reset()

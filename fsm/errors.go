@@ -10,20 +10,18 @@ import (
 )
 
 var (
-	// ErrNewer: an entry, a row or a stream was written by a newer version of
-	// the program. Nothing is damaged. Run the newer version again.
+	// ErrNewer means that an entry, a row or a stream was written by a newer release. Nothing is damaged. Run the
+	// newer release again.
 	ErrNewer = mvcc.ErrNewer
-	// ErrDamaged: bytes that no version wrote. The replica must not go on with
-	// them.
+	// ErrDamaged means that data is corrupt: no release can have written it. The replica must not continue.
 	ErrDamaged = mvcc.ErrDamaged
-	// ErrDiverged: this replica's state is not the leader's. It must not serve.
+	// ErrDiverged means that this replica's state differs from the leader's. It must not serve requests.
 	ErrDiverged = errors.New("fsm: this replica's state differs from the leader's")
-	// ErrHalted: Apply failed before, and the machine does nothing since.
+	// ErrHalted means that an earlier Apply or Install has failed, and the state machine has stopped.
 	ErrHalted = errors.New("fsm: the machine is halted")
 )
 
-// Error is a refused read. The code says what the caller may do next; the
-// router words it.
+// Error is a rejected read. Code determines what the caller may do next, and the router builds the message.
 type Error struct {
 	Code    api.Code
 	Version uint64          // of the document, where one is known

@@ -5,8 +5,7 @@ import (
 	"slices"
 )
 
-// MaxMarkPartitions is how many partitions one mark may take: their sums have
-// to fit into one answer.
+// MaxMarkPartitions is the maximum number of partitions in one Mark. Their checksums must fit into one response.
 const MaxMarkPartitions = 2048
 
 func sortCollections(all []CollectionStats) {

@@ -10,10 +10,9 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Fits refuses a command that the group's cluster level does not know yet: one
-// with a typed ID, or with a document or an update of the second form. The
-// leader asks before it proposes, for Apply does not look at bodies. Groups are
-// raised soon after the cluster.
+// CheckLevel rejects a command that the group's cluster level does not support yet: one with a typed ID, or with a
+// document or an update of doc.Form2. The leader calls it before it proposes, because Apply does not validate bodies.
+// A group's level is raised shortly after the cluster's.
 func (m *Machine) Fits(c *Command) error {
 	if m.Level() >= placement.Level2 || mutant.On(mutant.FormUnasked) {
 		return nil
@@ -34,7 +33,7 @@ func (m *Machine) Fits(c *Command) error {
 		"shard group %s takes no such ID or document before its cluster level is raised, which happens by itself once all nodes are of this version (retry)", m.group)}
 }
 
-// fitsFirst says whether level 1 knows an operation, or refuses it for good.
+// fitsLevel1 reports whether an operation is valid at cluster level 1, or invalid at level 2 too.
 func fitsFirst(id string, op api.WriteOp, body []byte) bool {
 	switch {
 	case doc.IsTypedID(id):

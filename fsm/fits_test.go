@@ -11,8 +11,8 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// Before level 2 the leader keeps documents and IDs of the second form out of the
-// log. What no level takes goes there, for the refusal is kept.
+// Before level 2 the leader keeps documents and IDs of the second form out of the log. What is invalid at every level
+// is proposed, so that its rejection is stored.
 func TestFits(t *testing.T) {
 	r := newReplica(t, nil)
 	deep := doc.Raw(strings.Repeat("\x91", 70) + "\x01")

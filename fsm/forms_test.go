@@ -23,7 +23,7 @@ func raisedRig(t *testing.T) *txnRig {
 	return r
 }
 
-// write does one write and answers its result; the document is returned.
+// write runs one write and returns its result, with the document.
 func (r *txnRig) write(at hlc.Timestamp, item api.WriteItem) Result {
 	r.t.Helper()
 	item.RequestID, item.ReturnDoc = request(uint64(at), r.index), true
@@ -103,8 +103,7 @@ func TestRaised(t *testing.T) {
 	r.verify()
 }
 
-// Typed IDs live as others do: writes, history, transactions, entries of unique
-// values, surveys and drops.
+// Typed IDs behave like others: in writes, history, transactions, unique index entries, consistency checks and drops.
 func TestTypedIDs(t *testing.T) {
 	r := raisedRig(t)
 	at := hlc.Timestamp(100)

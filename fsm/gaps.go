@@ -10,12 +10,12 @@ import (
 	"github.com/impossibledb/idb/fsm/mvcc"
 )
 
-// gapSet has long runs of deleted index entries and documents, which scans skip. Such rows stay until the
-// history is collected: a queue has some for each finished job. Readers add gaps, and Apply splits a gap
-// when it writes into it. The result of Apply does not depend on them.
+// gapSet has long runs of deleted index entries and documents, which scans skip. Such rows stay until the history is
+// collected: a queue has some for each finished job. Readers add gaps, and Apply splits a gap when it writes into it.
+// The result of Apply does not depend on them.
 //
-// Invariant: the newest version of each key in a gap is a deletion at or before Gap.Deleted. The exceptions
-// are a batch that is not published yet, and the rows of a partition or an index that nobody reads yet.
+// Invariant: the newest version of each key in a gap is a deletion at or before Gap.Deleted. The exceptions are a
+// batch that is not published yet, and the rows of a partition or an index that is not served yet.
 type gapSet struct {
 	mu    sync.RWMutex
 	all   []mvcc.Gap // guarded by mu; in order and disjoint
@@ -112,7 +112,7 @@ func sizeOfGaps(gaps []mvcc.Gap) (bytes int) {
 	return bytes
 }
 
-// reset forgets all gaps. The list of written rows must have been reset already.
+// reset drops all gaps. The list of written rows must have been reset already.
 func (s *gapSet) reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -56,8 +56,7 @@ func newReplica(t testing.TB, fs vfs.FS) *replica {
 	return r
 }
 
-// testTail is how many entries a tail has in tests: few, so that all of them
-// meet seals.
+// testTail is the checkpoint interval in tests. It is short, so that all of them meet checkpoints.
 const testTail = 7
 
 func (r *replica) open() {
@@ -112,7 +111,7 @@ func (r *replica) rows() string {
 	return sb.String()
 }
 
-// remembers is what a machine has in memory of transactions and of its tail.
+// remembers returns a state machine's in-memory transactions and entry metadata.
 func (m *Machine) remembers() string { return describe(&m.tail, &m.held) }
 
 func describe(t *tail, held *lockTable) string {
@@ -259,7 +258,7 @@ func request(time uint64, n uint64) api.RequestID {
 	return id
 }
 
-// openWhole opens a machine beside the replica's own, with a tail as a node has.
+// openWhole opens a second state machine, with the checkpoint interval of a node.
 func (r *replica) openWhole() *Machine {
 	r.t.Helper()
 	m, err := Open(Options{Group: testGroup, Engine: r.engine})
@@ -269,8 +268,7 @@ func (r *replica) openWhole() *Machine {
 	return m
 }
 
-// interrupted stops the replica and opens it again (0), or answers a copy of it
-// (1), or does nothing.
+// interrupted restarts the replica (0), returns a copy of it (1), or does nothing.
 func (r *replica) interrupted(what int) *replica {
 	r.t.Helper()
 	switch what {

@@ -35,7 +35,7 @@ func (h *historian) do(commands ...Command) []Result {
 	return h.mustApply(mustEntry(h.t, h.index, commands...))[0]
 }
 
-// write makes the document's next version, and says what it was answered.
+// write writes the document's next version, and returns the result.
 func (h *historian) write(p placement.PartitionID, c placement.CollectionID, op api.WriteOp, id string, ifVersion uint64) api.WriteResult {
 	h.t.Helper()
 	h.now++
@@ -181,8 +181,8 @@ func TestHistoryEndsAtAHole(t *testing.T) {
 	}
 }
 
-// A read at a time either finds what was there or is told that it is past the
-// horizon, whatever is collected, or dropped, while it looks.
+// A read at a timestamp either finds the state at that timestamp or fails as expired, whatever is collected or
+// dropped concurrently.
 func TestReadsBesideTheHorizon(t *testing.T) {
 	h := newHistorian(t)
 	const documents, rounds = 20, 150
@@ -325,7 +325,7 @@ func TestVersionsNeverBeginAgain(t *testing.T) {
 	}
 }
 
-// survey fails on any fault that the replica finds in itself.
+// survey runs a consistency check, and fails on any fault.
 func (h *historian) survey() {
 	h.t.Helper()
 	var found *Findings
@@ -360,8 +360,7 @@ func (h *historian) end(reader byte, c placement.CollectionID, renewals uint64, 
 	h.do(Command{EndLease: &EndLease{ID: LeaseID{Reader: [16]byte{reader}, Collection: c}, Renewals: renewals, Why: why}})
 }
 
-// The horizon does not pass a lease, whatever else is asked for, and a lease is
-// not given for what may be gone.
+// No command raises the horizon above a lease, and no lease is granted for history that may be collected.
 func TestLeasesKeepHistory(t *testing.T) {
 	h := newHistorian(t)
 	h.raise()

@@ -20,8 +20,8 @@ const (
 	idsAtOnce = 32
 )
 
-// usesCachedIDs reports whether a scan may follow the idCache. Its documents are then not of one state, which
-// only validation makes up for.
+// usesCachedIDs reports whether a scan may follow the idCache. Its documents may then come from different states,
+// which is safe only if the read is validated.
 func (s *snapshot) usesCachedIDs(in int) bool {
 	return s.visit != nil && s.glance && s.of.Ranges[in].Prefix == "" && len(s.of.Ranges[in].Partitions) > 1
 }

@@ -13,13 +13,13 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// buildIndex gives the next documents their entries, as of the time of their newest
-// versions. It comes first in its entry: the rows are as the entry before left them.
+// buildIndex indexes the next documents. Each entry gets the timestamp of its document's newest version. The step
+// runs first in its log entry, so it reads the rows as of the end of the preceding one.
 func (a *applier) buildIndex(c *BuildIndex) error {
 	set := a.view.indexes.Get(c.Collection)
 	x := set.find(c.Index)
 	if x == nil || x.built || !bytes.Equal(x.done, c.After) {
-		return nil // done before, or nothing to do any more
+		return nil // a repeated or obsolete step
 	}
 	reader, err := a.read()
 	if err != nil {
@@ -46,7 +46,7 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 				return false, nil
 			}
 			next.done = append(next.done[:0:0], doc[groupBytes:]...)
-			if row.Deleted { // there may be millions in a row
+			if row.Deleted { // there may be millions of consecutive tombstones
 				size += len(doc)
 				return true, nil
 			}
@@ -86,7 +86,7 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 func (a *applier) finishBuild(x *groupIndex) {
 	x.built, x.done, x.since = true, nil, a.meta.clock
 	for _, s := range a.view.moves {
-		x.since = max(x.since, s.at) // of what arrives, the newest versions alone were looked at
+		x.since = max(x.since, s.at) // of an arriving partition, only the newest versions were indexed
 	}
 }
 
@@ -132,7 +132,7 @@ func describeMisfit(id, why string) string {
 	return fmt.Sprintf("document %+.80q %s", doc.FormatID(id), why)
 }
 
-// failure is why the finished build has failed.
+// failure describes why the finished build has failed.
 func (x *groupIndex) failure() string {
 	if x.misfits == 1 {
 		return x.firstMisfit
@@ -140,16 +140,17 @@ func (x *groupIndex) failure() string {
 	return fmt.Sprintf("at least %d documents are invalid; %s", x.misfits, x.firstMisfit)
 }
 
-// Steps of a build. Apply waits for each, so it is short.
+// Limits of one build step. A step blocks Apply, so it must be short.
 const (
 	buildDocuments = 500
 	buildBytes     = 1 << 20
 )
 
-// Building reports whether an index is not built yet.
+// Building reports whether any index is not built yet.
 func (m *Machine) Building() bool { return m.view.Load().building.Len() > 0 }
 
-// NextBuild is the next step of building an index, nil if all are built. It is proposed once CheckBuild passes.
+// NextBuild returns the next step of an index build, or nil if all indexes are built. The leader proposes it once
+// CheckBuild passes.
 func (m *Machine) NextBuild() *BuildIndex {
 	v := m.view.Load()
 	for c := range v.building.All() {
@@ -162,17 +163,17 @@ func (m *Machine) NextBuild() *BuildIndex {
 	return nil
 }
 
-// IndexProgress is how far the group is with one index.
+// IndexProgress is the progress of one index build in the group.
 type IndexProgress struct {
 	Built     bool
-	Documents uint64 // that the collection has here
-	Done      uint64 // those of them that the build has looked at; all, if it is built
+	Documents uint64 // of the collection in this group
+	Done      uint64 // documents that the build has examined; all, once it has finished
 	Traits    uint8  // index.Traits
-	// Epoch is the oldest map by which writes of the collection may be routed.
+	// Epoch is that of the oldest placement map by which writes to the collection may be routed.
 	Epoch placement.Epoch
 }
 
-// IndexProgress says how far an index is. It fails for one that the group does not know.
+// IndexProgress returns the progress of an index build. It fails if the group does not know the index.
 func (m *Machine) IndexProgress(c placement.CollectionID, id placement.IndexID) (p IndexProgress, err error) {
 	set := m.view.Load().indexes.Get(c)
 	x := set.find(id)
@@ -187,5 +188,5 @@ func (m *Machine) IndexProgress(c placement.CollectionID, id placement.IndexID) 
 	return p, err
 }
 
-// ErrNoIndex says that an error of IndexProgress is that the group does not know the index.
+// ErrNoIndex reports whether an error of IndexProgress means that the group does not know the index.
 func ErrNoIndex(err error) bool { return errors.Is(err, errNoIndex) }

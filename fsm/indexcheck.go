@@ -11,8 +11,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// indexFaults compares a document's newest version with the indexes: each of its keys has an
-// entry there.
+// indexFaults checks that each key of a document's newest version has its index entry.
 func (r *run) indexFaults(p placement.PartitionID, k *mvcc.DocumentKey, row *mvcc.Row, doc []byte) error {
 	set := r.view.indexes.Get(k.Collection)
 	if set == nil {
@@ -44,8 +43,8 @@ type indexPart struct {
 	partition placement.PartitionID
 }
 
-// entryFaults compares an entry with its document, which has the key now. A document may have any number of
-// keys in an index of a configured kind, so such an entry is only counted in live.
+// entryFaults checks that the document of a live entry has the entry's key. A document may have any number of keys in
+// an index of a configured kind, so such an entry is only counted in live.
 func (r *run) entryFaults(e *mvcc.Entry, live map[indexPart]int) error {
 	c, x := r.view.indexed(e.Index)
 	if x == nil {
@@ -81,11 +80,11 @@ func (r *run) compareEntry(c placement.CollectionID, x *groupIndex, e *mvcc.Entr
 	return nil
 }
 
-// entries takes all index entries. They are in no order of partitions, so they count as
-// rows that belong to none.
+// entries checksums and checks all index entries. They are not ordered by partition, so they count as rows that
+// belong to no partition.
 func (r *run) entries() error {
 	start, end := mvcc.KindSpan(r.m.group, mvcc.KindIndex)
-	var last []byte // the entry of the version before, as a key
+	var last []byte // key of the previous version's entry
 	live := map[indexPart]int{}
 	err := r.scan.Each(start, end, func(key, value []byte) error {
 		e, err := mvcc.DecodeEntry(key[groupBytes:], value)

@@ -11,12 +11,12 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// collectEntry removes a version of an index entry, whose key without the group is in
-// a.key2, if no read above the collection's horizon needs it.
+// collectEntry deletes a version of an index entry if no read at or above the collection's horizon needs it. a.key2
+// is its full key, and rest is that key without the group.
 func (a *applier) collectEntry(reader *mvcc.Reader, rest []byte) error {
 	id, at, err := mvcc.DecodeEntryKey(rest)
 	if err != nil {
-		return nil // a key that was never one
+		return nil // a malformed key
 	}
 	c, x := a.view.indexed(id)
 	if x == nil {
@@ -48,23 +48,23 @@ func (a *applier) collectEntry(reader *mvcc.Reader, rest []byte) error {
 	return nil
 }
 
-// EntrySweep is a walk over the group's index entries in search of garbage. The zero value
-// is at the beginning.
+// EntrySweep is the position of a scan for garbage in the index entries. The zero value is the start.
 type EntrySweep struct {
 	index placement.IndexID
-	after []byte // the last entry that is done with; nil: none of the index yet
+	after []byte // the last finished entry; nil: none in this index yet
 	ripe  hlc.Timestamp
 
-	// rest is the version where the walk goes on within an entry that has more garbage than one call
-	// takes; nil: it goes on behind after. What lies there is garbage to the entry's end.
+	// rest is the version at which the scan resumes, within an entry that has more garbage than one call returns. All
+	// versions from there to the entry's end are garbage. If it is nil, the scan resumes at the entry that follows
+	// after.
 	rest []byte
 }
 
-// AtStart reports whether the sweep has all indexes before it.
+// AtStart reports whether the sweep has not started any index yet.
 func (s *EntrySweep) AtStart() bool { return s.index == 0 }
 
-// FindEntryGarbage goes on with a sweep, as FindGarbage does with documents: it looks for
-// versions of index entries that no read above the collections' horizons needs.
+// FindEntryGarbage is FindGarbage for index entries. It finds the versions that no read at or above their
+// collection's horizon needs.
 func (m *Machine) FindEntryGarbage(s *EntrySweep, limits SweepLimits) (g Garbage, err error) {
 	if err := m.Err(); err != nil {
 		return g, err
@@ -84,7 +84,7 @@ func (m *Machine) FindEntryGarbage(s *EntrySweep, limits SweepLimits) (g Garbage
 			m.mu.Lock()
 			delete(m.entriesLate, id)
 			m.mu.Unlock()
-			if r != nil { // it may lack what came late until now
+			if r != nil { // it may lack the late versions that were just cleared
 				if err := r.Close(); err != nil {
 					return g, err
 				}
@@ -113,7 +113,7 @@ func (m *Machine) FindEntryGarbage(s *EntrySweep, limits SweepLimits) (g Garbage
 	return g, nil
 }
 
-// staleIndexes lists the indexes that may have garbage, from one on.
+// staleIndexes lists the indexes that may have garbage, starting at from.
 func (m *Machine) staleIndexes(v *view, from placement.IndexID) (ids []placement.IndexID) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -132,8 +132,8 @@ func (m *Machine) staleIndexes(v *view, from placement.IndexID) (ids []placement
 	return ids
 }
 
-// sweep looks at one index; full says that a limit was reached before its end. An entry's
-// versions are named oldest first: the last one may only go when none is under it.
+// sweep scans one index. full reports that it reached a limit before the end. It lists an entry's versions oldest
+// first, because the newest may be deleted only when no older one is left.
 func (s *EntrySweep) sweep(m *Machine, r *mvcc.Reader, limits SweepLimits, horizon hlc.Timestamp, g *Garbage) (full bool, err error) {
 	start, end := mvcc.IndexSpan(m.group, s.index)
 	if s.after != nil {
@@ -141,7 +141,7 @@ func (s *EntrySweep) sweep(m *Machine, r *mvcc.Reader, limits SweepLimits, horiz
 	}
 	var entry []byte
 	var garbage []hlc.Timestamp // versions of entry, newest first
-	var newer hlc.Timestamp     // the version before, which is above
+	var newer hlc.Timestamp     // timestamp of the next newer version
 	gone := false               // the first of garbage is the newest version
 	if s.rest != nil {
 		start, entry, newer, s.rest = s.rest, bytes.Clone(s.rest[:len(s.rest)-8]), horizon, nil
@@ -149,7 +149,7 @@ func (s *EntrySweep) sweep(m *Machine, r *mvcc.Reader, limits SweepLimits, horiz
 	name := func() {
 		for _, at := range slices.Backward(garbage) {
 			g.add(mvcc.AppendTime(bytes.Clone(entry[groupBytes:]), at))
-			s.ripe = 0 // until it is seen to be gone
+			s.ripe = 0 // until a later sweep finds it deleted
 		}
 	}
 	endEntry := func() {
@@ -170,7 +170,7 @@ func (s *EntrySweep) sweep(m *Machine, r *mvcc.Reader, limits SweepLimits, horiz
 			}
 			entry, garbage, newer, gone = append(entry[:0], this...), garbage[:0], 0, false
 		} else if len(garbage) >= limits.Find {
-			if s.rest = bytes.Clone(key); gone { // it goes when nothing is under it: another sweep finds it
+			if s.rest = bytes.Clone(key); gone { // older versions remain, so leave the tombstone to a later sweep
 				garbage = garbage[1:]
 			}
 			name()
@@ -190,7 +190,7 @@ func (s *EntrySweep) sweep(m *Machine, r *mvcc.Reader, limits SweepLimits, horiz
 				return false, err
 			}
 			switch {
-			case e.Gone && at <= horizon: // and so is all that is older
+			case e.Gone && at <= horizon: // all older versions are garbage too
 				garbage, gone = append(garbage, at), true
 			case e.Gone:
 				s.ripe = min(s.ripe, at)
@@ -207,7 +207,7 @@ func (s *EntrySweep) sweep(m *Machine, r *mvcc.Reader, limits SweepLimits, horiz
 	return full, err
 }
 
-// add names one more version to collect.
+// add appends the key of a version to collect.
 func (g *Garbage) add(key []byte) {
 	last := len(g.Collects) - 1
 	if last < 0 || len(g.Collects[last].Keys) >= collectKeys || len(g.Collects[last].Keys)*len(key) >= collectBytes {

@@ -20,18 +20,17 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// SetIndexes tells the group which indexes a collection has. Those that are new are built
-// (BuildIndex), those that are not in the list any more are removed.
+// SetIndexes replaces the list of a collection's indexes. New indexes are built (BuildIndex), and those that are
+// missing from the list are removed.
 type SetIndexes struct {
 	Collection placement.CollectionID
-	// At is the number of the catalog's change: a list is ignored if the group knows a
-	// later one.
+	// At is the number of the catalog change. The group ignores the list unless it is newer than its own.
 	At      uint64
 	Indexes []IndexDefinition
-	// Epoch is that of the last unique or global index among them: the group refuses writes of
-	// the collection that were routed by an older map, for they do not keep it.
+	// Epoch is that of the newest unique or global index. The group rejects writes to the collection that were routed
+	// by an older placement map, because they do not maintain that index.
 	Epoch placement.Epoch
-	// Audited is the collection's name if its writes are recorded (Audit); empty: they are not.
+	// Audited is the collection's name if its writes are audited (see Audit), and otherwise empty.
 	Audited string
 	// Bound, unless it is 0, is the oldest epoch by which reads and writes may be routed (bound.go).
 	// Such a command advances the clock and returns it, even if its list is ignored.
@@ -44,41 +43,54 @@ type IndexDefinition struct {
 	Spec api.IndexSpec
 }
 
-// BuildIndex gives the next documents of a collection their entries. It looks at the state
-// before its log entry, and comes before all other commands of that entry.
+// BuildIndex is one step of an online index build.
+//
+// A build must index the existing documents without blocking writes, must produce the same rows on every replica, and
+// must survive a leader change. So it runs in bounded steps in the log, and its position is replicated:
+//  1. SetIndexes adds the index, unbuilt and with an empty position (groupIndex.done).
+//  2. The leader proposes a step (Machine.NextBuild, Machine.CheckBuild). Apply indexes the newest versions of the
+//     next documents in key order, and advances the position. The step reads the state before its log entry, and runs
+//     before that entry's other commands.
+//  3. Meanwhile, a write at or before the position maintains the index. A write after the position does not, because
+//     a later step indexes that document.
+//  4. The last step marks the index as built, and records the group clock (groupIndex.since). If a document does not
+//     fit the index, the build is reported as failed.
+//
+// Invariants:
+//   - The index has the entries of exactly the documents up to the position, so the build and the writes never do the
+//     same work.
+//   - A step applies only at the position for which it was proposed, so a repeated step has no effect.
+//   - Queries use only built indexes, and not at a timestamp below since, because older versions have no entries.
 type BuildIndex struct {
 	Collection placement.CollectionID
 	Index      placement.IndexID
-	// After is where the build stood when the step was proposed: a step that comes twice
-	// does nothing.
+	// After is the position of the build when the step was proposed.
 	After []byte
-	// Documents and Bytes end the step.
+	// Documents and Bytes limit the step.
 	Documents, Bytes uint32
 }
 
-// indexSet is a collection's indexes as the group has them. It is never changed.
+// indexSet is the group's state of a collection's indexes. It is immutable.
 type indexSet struct {
 	at    uint64
 	epoch placement.Epoch // SetIndexes.Epoch
 	bound placement.Epoch // SetIndexes.Bound
 	list  []*groupIndex
-	// audited is the collection's name, if its writes are recorded.
+	// audited is the collection's name, if its writes are audited.
 	audited string
-	row     []byte // what is stored of it
+	row     []byte // the stored encoding
 }
 
-// groupIndex is one index in the group. It is never changed.
+// groupIndex is the group's state of one index. It is immutable.
 type groupIndex struct {
 	*index.Index
 	id     placement.IndexID
 	traits index.Traits // of all documents that were ever in it
-	// An index is built in the order of document keys. Documents up to done have their
-	// entries, and writes keep them; writes of others leave the index alone.
+	// Until built is set, only the documents up to done have entries. See BuildIndex.
 	built bool
-	done  []byte // key of the last document, without the group and a time; nil: none yet
-	docs  uint64 // that the build has looked at
-	// since is the group clock when the index was built: it is right for reads at this
-	// time and later.
+	done  []byte // key of the last indexed document, without the group and timestamp; nil: none yet
+	docs  uint64 // documents that the build has examined
+	// since is the group clock at the end of the build. The index serves reads at or after it.
 	since hlc.Timestamp
 	// misfits counts the documents that the build has found not to fit (index.Checker), and firstMisfit
 	// describes one. With any the build fails, and the catalog removes the index from the groups.
@@ -86,7 +98,7 @@ type groupIndex struct {
 	firstMisfit string
 }
 
-// covers says whether the index has the entries of a document, by its full key.
+// covers reports whether the index has the entries of a document. The key includes the group.
 func (x *groupIndex) covers(doc []byte) bool {
 	return x.built || x.done != nil && bytes.Compare(doc[groupBytes:], x.done) <= 0
 }
@@ -117,7 +129,7 @@ const (
 	maxMisfit     = 2048 // bytes of a description
 )
 
-// newIndexSet makes a set and its row.
+// newIndexSet returns a set with its encoded row.
 func newIndexSet(at uint64, epoch, bound placement.Epoch, audited string, list []*groupIndex) *indexSet {
 	b := binary.AppendUvarint([]byte{indexesFormat}, at)
 	b = binary.AppendUvarint(b, uint64(epoch))
@@ -189,7 +201,7 @@ func decodeIndexSet(row []byte) (*indexSet, error) {
 	return s, nil
 }
 
-// find is the index with a number; nil: there is none.
+// find returns the index with an ID, or nil.
 func (s *indexSet) find(id placement.IndexID) *groupIndex {
 	if s == nil {
 		return nil
@@ -201,7 +213,7 @@ func (s *indexSet) find(id placement.IndexID) *groupIndex {
 	return s.list[i]
 }
 
-// with is the set with one index replaced.
+// with returns a copy of the set in which one index is replaced.
 func (s *indexSet) with(x *groupIndex) *indexSet {
 	list := slices.Clone(s.list)
 	for i := range list {
@@ -212,7 +224,7 @@ func (s *indexSet) with(x *groupIndex) *indexSet {
 	return newIndexSet(s.at, s.epoch, s.bound, s.audited, list)
 }
 
-// setIndexes replaces a collection's indexes; nil: it has none any more.
+// setIndexes replaces a collection's indexes. A nil set removes them.
 func (v *view) setIndexes(c placement.CollectionID, set *indexSet) {
 	if old := v.indexes.Get(c); old != nil {
 		for _, x := range old.list {
@@ -237,8 +249,8 @@ func (v *view) setIndexes(c placement.CollectionID, set *indexSet) {
 	}
 }
 
-// outdated says that a write was routed before the collection got its last unique or global index: it
-// does not keep it.
+// outdated reports whether a write was routed before the collection got its newest unique or global index. Such a
+// write does not maintain that index.
 func (v *view) outdated(c placement.CollectionID, epoch placement.Epoch) bool {
 	s := v.indexes.Get(c)
 	return s != nil && epoch < s.epoch && !mutant.On(mutant.UniqueUnheard)
@@ -246,7 +258,7 @@ func (v *view) outdated(c placement.CollectionID, epoch placement.Epoch) bool {
 
 const outdatedDetail = "the collection got a unique or global index, or its writes are audited, since the write was routed"
 
-// indexed finds an index by its number alone, and its collection.
+// indexed returns the index with an ID, and its collection.
 func (v *view) indexed(id placement.IndexID) (placement.CollectionID, *groupIndex) {
 	c := v.owners.Get(id)
 	return c, v.indexes.Get(c).find(id)
@@ -319,11 +331,10 @@ func (a *applier) removeIndex(x *groupIndex) error {
 	return a.removeAll(unique.IndexEntries(x.id), false)
 }
 
-// reclaimIndex is what the entries of an index are taken to have, so that the space of a
-// dropped one comes back soon.
+// reclaimIndex is the assumed size of a dropped index, so that the engine reclaims its space soon.
 const reclaimIndex = 1 << 20
 
-// dropIndexes is for a collection that is dropped.
+// dropIndexes removes the indexes of a dropped collection.
 func (a *applier) dropIndexes(c placement.CollectionID) error {
 	set := a.view.indexes.Get(c)
 	if set == nil {
@@ -339,7 +350,7 @@ func (a *applier) dropIndexes(c placement.CollectionID) error {
 	return a.delete(a.key2)
 }
 
-// IndexSet is what the group knows of a collection's indexes.
+// IndexSet reports the state of a collection's indexes in this group.
 func (m *Machine) IndexSet(c placement.CollectionID) (set placement.IndexSet) {
 	if s := m.view.Load().indexes.Get(c); s != nil {
 		set.At, set.Prepared = s.at, s.bound != 0 && len(m.IntentsIn(&Range{Collection: c})) > 0

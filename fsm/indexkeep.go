@@ -11,17 +11,16 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// keysRoom is memory for the keys of two versions of a document.
+// keyBuffers holds the index keys of two versions of a document.
 type keysRoom struct{ old, now index.Keys }
 
 func timesOf(row *mvcc.Row) index.Times {
 	return index.Times{Created: row.Created, Updated: row.Updated}
 }
 
-// keepIndexes writes what a new version of the document at a.key changes in the
-// collection's indexes: an entry for each key that it has and the version before had not,
-// and the end of each that it has no more. Both are of the version's own time, so that an
-// old timestamp finds the old keys, and what their entries stored.
+// updateIndexes updates the collection's indexes for a new version of the document at a.key. It writes an entry for
+// each added key, and a tombstone for each removed key. Both get the version's timestamp, so a read at an older
+// timestamp finds the old keys and their stored fields.
 func (a *applier) keepIndexes(set *indexSet, k countKey, id string, next *mvcc.Row, was *prior) error {
 	var old doc.Raw
 	looked := false
@@ -54,7 +53,7 @@ func (a *applier) keepIndexes(set *indexSet, k countKey, id string, next *mvcc.R
 	return nil
 }
 
-// misfit says why a document does not fit one of the collection's indexes; empty: it fits.
+// misfit returns why a document does not fit one of the collection's indexes, or an empty string.
 func (a *applier) misfit(c placement.CollectionID, id string, body doc.Raw) string {
 	if set := a.view.indexes.Get(c); set != nil {
 		for _, x := range set.list {
@@ -69,7 +68,7 @@ func (a *applier) misfit(c placement.CollectionID, id string, body doc.Raw) stri
 	return ""
 }
 
-// oversized says why a document is too large to compute its keys; empty: it is not.
+// oversized returns why a document is too large to compute its keys, or an empty string.
 func (a *applier) oversized(x *groupIndex, id string, body doc.Raw) string {
 	if a.level() < placement.Level5 {
 		return ""
@@ -77,14 +76,14 @@ func (a *applier) oversized(x *groupIndex, id string, body doc.Raw) string {
 	return x.Oversized(id, body)
 }
 
-// lower keeps the earliest time of an index.
+// lower lowers the timestamp of an index to at, or adds it.
 func lower(times map[placement.IndexID]hlc.Timestamp, id placement.IndexID, at hlc.Timestamp) {
 	if was, there := times[id]; !there || at < was {
 		times[id] = at
 	}
 }
 
-// bodyBefore is the body that a new version replaces; nil: there was none.
+// bodyBefore returns the body that a new version replaces, or nil.
 func (a *applier) bodyBefore(was *prior) (doc.Raw, error) {
 	switch {
 	case !was.live:
@@ -94,8 +93,8 @@ func (a *applier) bodyBefore(was *prior) (doc.Raw, error) {
 	case was.inBatch:
 		return was.pending.newest.Body, nil
 	}
-	// So a replica that nobody reads remembers documents too, if they are in indexes. Until a batch
-	// with a move is committed, the cache may have versions from before the partition left.
+	// This lookup makes even a replica without readers cache its indexed documents. Until a batch with a move is
+	// committed, the cache may have versions from before the partition left.
 	if row, ok := a.m.newest.Get(a.key, 0, a.old); ok && !a.moved {
 		a.old = row.Body[:0]
 		return row.Body, nil
@@ -108,8 +107,8 @@ func (a *applier) bodyBefore(was *prior) (doc.Raw, error) {
 	return row.Body, err
 }
 
-// changeKeys compares a document's keys, which are in order. An entry whose key stays gets a new
-// version if it is to store something else.
+// changeKeys writes the difference between two sorted lists of a document's keys. An entry whose key stays gets a new
+// version if its payload changes.
 func (a *applier) changeKeys(x *groupIndex, p placement.PartitionID, id string, at hlc.Timestamp, was, is *index.Keys) error {
 	old, now := was.List(), is.List()
 	for len(old) > 0 || len(now) > 0 {
@@ -157,7 +156,7 @@ func (a *applier) setEntry(x *groupIndex, key []byte, p placement.PartitionID, i
 	return a.set(a.key2, a.row)
 }
 
-// note adds a document's traits to those of an index.
+// addTraits adds a document's traits to those of an index.
 func (a *applier) note(c placement.CollectionID, id placement.IndexID, t index.Traits) error {
 	set := a.view.indexes.Get(c)
 	x := set.find(id)

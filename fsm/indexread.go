@@ -12,20 +12,20 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// IndexEntry is a document that has a key in an index, and what the index stores of it
-// (index.Keys). It is good until the next entry.
+// IndexEntry is a document's key in an index, with the fields that the index stores (index.Keys). It is valid until
+// the next entry is read.
 type IndexEntry = mvcc.Entry
 
-// PlaceOf is where an entry lies among the keys of its index: a search from there on begins with it.
+// PositionOf returns an entry's position among the keys of its index. A scan from that position starts with the
+// entry.
 func PlaceOf(e *IndexEntry) []byte {
 	head := len(mvcc.AppendNumbered(nil, 0, mvcc.KindIndex, 0))
 	return mvcc.AppendEntry(nil, 0, 0, e.Key, e.Partition, e.ID())[head:]
 }
 
-// indexes are those of a range as they were before anything was read, and as they are now. An
-// index that was complete then has all entries of what is read, and the traits are those of a
-// moment after the snapshot's rows were pinned. A first look pins nothing: the second one asks
-// whether there were other traits since (Machine.Unchanged).
+// indexes returns a range's indexes as they were before the first read, and as they are now. An index that was
+// complete then has the entries of all rows that are read. The current traits are from after the rows were pinned. An
+// optimistic read pins nothing, so Machine.ValidateReadSet checks whether the traits have changed.
 func (s *snapshot) indexes(in int) (was, now *indexSet, err error) {
 	if s.visit == nil {
 		return nil, nil, errClosed
@@ -46,7 +46,8 @@ func (s *snapshot) indexes(in int) (was, now *indexSet, err error) {
 	return s.before.indexes.Get(c), s.m.view.Load().indexes.Get(c), nil
 }
 
-// complete says that an index, as it was before anything was read, has all documents.
+// complete reports whether an index, in its state before the first read, has all documents at the snapshot's
+// timestamp.
 func (s *snapshot) complete(was *groupIndex) bool {
 	return was != nil && (was.built || mutant.On(mutant.IndexUsedEarly)) && (s.at == 0 || s.at >= was.since || mutant.On(mutant.IndexTimeless))
 }
@@ -76,7 +77,7 @@ func (s *snapshot) Entries(in int, x *plan.Index, keys index.Range, reverse bool
 		return errClosed
 	}
 	id := placement.IndexID(x.Number)
-	var all mvcc.EntryList // of one key, if they are to be remembered
+	var all mvcc.EntryList // the entries of one key, if they are to be cached
 	if s.oneKey(&keys, reverse) {
 		if known, err := s.known(in, id, keys.From, fn); known || err != nil {
 			return err
@@ -107,7 +108,7 @@ func (s *snapshot) Entries(in int, x *plan.Index, keys index.Range, reverse bool
 	return err
 }
 
-// cursor stands before the group's entries between two keys. places are the partitions of a range.
+// cursor returns a cursor over the group's entries between two keys, and the partitions of the range.
 func (s *snapshot) cursor(in int, x placement.IndexID, keys *index.Range, reverse bool) (c *mvcc.EntryCursor, places []placement.PartitionID, err error) {
 	if s.visit == nil {
 		return nil, nil, errClosed
@@ -126,7 +127,7 @@ func (s *snapshot) cursor(in int, x placement.IndexID, keys *index.Range, revers
 	return c, places, err
 }
 
-// sees says whether an entry is of a document in one of the ranges, which lies in these partitions.
+// inRange reports whether an entry's document belongs to a range, which covers the given partitions.
 func (s *snapshot) sees(in int, places []placement.PartitionID, e *mvcc.Entry) bool {
 	prefix := s.of.Ranges[in].Prefix
 	return hasPartition(places, e.Partition) && (prefix == "" || strings.HasPrefix(e.ID(), prefix))

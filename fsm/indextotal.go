@@ -26,9 +26,9 @@ func (t *Total) Add(payload []byte, sign int64) {
 	t.Entries, t.Sum = t.Entries+sign, t.Sum+sign*int64(n)
 }
 
-// totals remembers the totals of frequent keys, each as of a timestamp at which it was read. Entries at such a
+// totals caches the totals of frequent keys, each as of a timestamp at which it was read. The entries at such a
 // timestamp never change, so the total at another one differs only by the entries that have a version in between.
-// Apply does not know of it, and replicas may remember different totals.
+// Apply does not use the cache, and replicas may cache different totals.
 type totals struct {
 	mu    sync.Mutex
 	known map[totalKey]totalAt // guarded by mu
@@ -123,7 +123,7 @@ func (s *snapshot) Total(in int, x *plan.Index, key []byte) (t Total, err error)
 	return t, err
 }
 
-// advance brings a total to the snapshot's timestamp. ok is false if counting anew costs less.
+// advance brings a total to the snapshot's timestamp. ok is false if a recount costs less.
 func (s *snapshot) advance(in int, places []placement.PartitionID, k *totalKey, old totalAt) (t Total, ok bool, err error) {
 	start, end := k.rows(s.m.group)
 	if old.at == s.at || s.m.written.untouched(start, end, old.at) || mutant.On(mutant.TotalOutdated) {
@@ -154,8 +154,8 @@ func (s *snapshot) advance(in int, places []placement.PartitionID, k *totalKey, 
 	return t, true, nil
 }
 
-// Total is Snapshot's, if the key is rare or its remembered total is still current. So a search of an index
-// that is being written fails before it has done much work, and its repetition at a snapshot updates the total.
+// Total returns the total of a key if the key is rare, or if its cached total is still current. So a search of an
+// index that is being written fails before it has done much work, and its retry at a snapshot updates the total.
 func (g *Glance) Total(in int, x *plan.Index, key []byte) (t Total, err error) {
 	k, _, err := g.totalKeyOf(in, x, key)
 	if err != nil || !g.dependOnKeys(in, x, key) {

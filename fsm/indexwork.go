@@ -113,7 +113,7 @@ func isAnalyzed(x *groupIndex) bool {
 	return ok
 }
 
-// measureRooms spares a bulk write the growth of large buffers for each of its documents.
+// keyBufferPool saves a bulk write from growing large buffers for each of its documents.
 var measureRooms = sync.Pool{New: func() any {
 	return &keysRoom{old: index.Keys{Limit: maxDocumentIndexBytes}, now: index.Keys{Limit: maxDocumentIndexBytes}}
 }}
@@ -167,7 +167,7 @@ func measureVersion(indexes []*groupIndex, id string, before, after doc.Raw) (al
 	return all, changed
 }
 
-// bodyAfter returns what a write makes of a stored body. It ignores the write's conditions.
+// bodyAfter returns the result of applying a write to a stored body. It ignores the write's conditions.
 func (x *indexMeter) bodyAfter(w *txn.Write, body doc.Raw) doc.Raw {
 	for _, op := range w.Ops {
 		switch op.Op {

@@ -14,20 +14,20 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Joint is the first looks at several groups of one node, as if one group had all their documents.
-// So a small query is planned once, and an index with the sort's order gives the first documents of
-// all groups and no others. Each Glance remembers what the query has read of its group.
+// JointRead combines the optimistic reads of several groups on one node, as if one group had all their documents. So
+// a small query is planned once, and a scan of an index in sort order reads only the first documents of all groups
+// together. Each OptimisticRead still records the read set of its own group.
 //
-// Every Glance has either documents or one range in its footprint.
+// The footprint of every OptimisticRead has either documents or one range.
 type Joint struct {
 	each   []*Glance
 	owners []placement.GroupID // by partition
 }
 
-// Join makes one look of several. owners is the map that the read was routed by.
+// Join combines optimistic reads. owners is the placement map by which the read was routed.
 func Join(each []*Glance, owners []placement.GroupID) *Joint { return &Joint{each, owners} }
 
-// Get is Snapshot's.
+// Get implements Snapshot.
 func (j *Joint) Get(k ReadKey, version uint64) (api.Document, error) {
 	for _, g := range j.each {
 		if g.visit != nil && g.m.group == j.owners[k.Partition] {
@@ -54,14 +54,14 @@ func (j *Joint) Unordered(int, string, string, func(*api.Document) bool) error {
 // IDAfter is rejected.
 func (j *Joint) IDAfter(int, string, bool, int, int) (string, int, error) { return "", 0, ErrJointScan }
 
-// UseScanCache reports false, as each Glance does.
+// UseScanCache reports false, as each OptimisticRead does.
 func (j *Joint) UseScanCache() (bool, error) { return false, nil }
 
-// InColumns says no, as each Glance does.
+// InColumns reports false, as each OptimisticRead does.
 func (j *Joint) InColumns(int) (bool, error) { return false, nil }
 
-// Indexes are those that are complete in every group, with the traits of all groups together.
-// Groups have much the same documents, so the statistics and the number of documents are the first one's.
+// Indexes returns the indexes that are complete in every group, with the union of their traits. Documents are
+// distributed evenly, so it returns the statistics and the document count of the first group.
 func (j *Joint) Indexes(in int) (indexes []plan.Index, docs uint64, err error) {
 	if indexes, docs, err = j.each[0].Indexes(in); err != nil {
 		return nil, 0, err
@@ -85,13 +85,13 @@ func (j *Joint) Indexes(in int) (indexes []plan.Index, docs uint64, err error) {
 	return indexes, docs, nil
 }
 
-// Level is the first group's.
+// Level returns the first group's cluster level.
 func (j *Joint) Level() placement.Level { return j.each[0].Level() }
 
-// Plans are the first group's.
+// Plans returns the first group's plan cache.
 func (j *Joint) Plans() *plan.Cache { return j.each[0].Plans() }
 
-// Untracked is Glance's, for all groups.
+// Untracked calls OptimisticRead.Untracked for all groups.
 func (j *Joint) Untracked() (restore func()) {
 	all := make([]func(), len(j.each))
 	for i, g := range j.each {
@@ -104,14 +104,14 @@ func (j *Joint) Untracked() (restore func()) {
 	}
 }
 
-// Entries is Snapshot's. x is one of Indexes.
+// Entries implements Snapshot. x must be one of Indexes.
 func (j *Joint) Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(IndexEntry) (more bool)) error {
 	id := placement.IndexID(x.Number)
 	if len(j.each[0].seen.spans) >= maxSeen {
 		return ErrGlance
 	}
 	var err error
-	if keys.Whole { // entries with one key have no order, and memory may know them
+	if keys.Whole { // entries with the same key need no merge, and may be cached
 		err = j.oneAfterOther(in, x, keys, fn)
 	} else {
 		keys, err = j.merge(in, id, keys, reverse, fn)
@@ -123,7 +123,7 @@ func (j *Joint) Entries(in int, x *plan.Index, keys index.Range, reverse bool, f
 	return err
 }
 
-// SkipEntries is Snapshot's, for one group after the other.
+// SkipEntries implements Snapshot. It scans the groups sequentially.
 func (j *Joint) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (skip int, more bool)) error {
 	more := true
 	for _, g := range j.each {
@@ -140,7 +140,7 @@ func (j *Joint) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(Ind
 	return nil
 }
 
-// Count is Glance's, for all groups.
+// Count returns the sum of OptimisticRead.Count over all groups.
 func (j *Joint) Count(in int) (docs, bytes uint64, err error) {
 	for _, g := range j.each {
 		n, size, err := g.Count(in)
@@ -166,14 +166,14 @@ func (j *Joint) oneAfterOther(in int, x *plan.Index, keys index.Range, fn func(I
 	return nil
 }
 
-// lane is one group's part of a merge, at its next entry.
+// groupCursor is one group's input to a merge, positioned at its next entry.
 type lane struct {
 	*mvcc.EntryCursor
 	of     *Glance
 	places []placement.PartitionID
 }
 
-// next goes to the next entry of the group's range; false at the end.
+// next advances to the next entry in the group's range. It returns false at the end.
 func (l *lane) next(in int) (bool, error) {
 	for {
 		if more, err := l.Next(); !more || l.of.sees(in, l.places, &l.Entry) {
@@ -182,7 +182,7 @@ func (l *lane) next(in int) (bool, error) {
 	}
 }
 
-// merge calls fn with the entries of all groups in order of their keys, and answers which keys it has passed.
+// merge calls fn with the entries of all groups in key order, and returns the key range that it has covered.
 func (j *Joint) merge(in int, id placement.IndexID, keys index.Range, reverse bool, fn func(IndexEntry) (more bool)) (passed index.Range, err error) {
 	all := make([]lane, 0, len(j.each))
 	defer func() {
@@ -231,7 +231,7 @@ func (j *Joint) merge(in int, id placement.IndexID, keys index.Range, reverse bo
 	return keys, nil
 }
 
-// Cost is that of all groups.
+// Cost returns the sum over all groups.
 func (j *Joint) Cost() (sum Cost) {
 	for _, g := range j.each {
 		c := g.Cost()

@@ -11,14 +11,15 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// The memory of newest versions also knows which documents have a key in an index. What it knows
-// lies under the bytes that the key's entries begin with. Who searches for one key fills it, as
-// who reads a document does, and Apply forgets each key of which it writes an entry.
+// The cache of newest versions also caches the entries of single index keys, under the prefix that those entries
+// share. A lookup of one key fills the cache, as a read of a document does. Apply invalidates each key for which it
+// writes an entry.
 
-// keyHeader is what stands before a document's key in an index entry: group, kind and index.
+// keyHeader is the length of what precedes the indexed key in an index entry: group, kind and index.
 const keyHeader = groupBytes + 1 + 4
 
-// forgetKeys comes when the batch's rows are listed, and before anything of it is published.
+// invalidateKeys removes the batch's index keys from the cache. It runs after the batch's rows are listed, and before
+// the batch is published.
 func (a *applier) forgetKeys() {
 	if mutant.On(mutant.KeyRemembered) {
 		return
@@ -31,9 +32,9 @@ func (a *applier) forgetKeys() {
 	}
 }
 
-// known calls fn with the entries of one key if they are in memory.
+// cachedEntries calls fn with the entries of one key, and reports whether they were cached.
 func (s *snapshot) known(in int, x placement.IndexID, key []byte, fn func(IndexEntry) (more bool)) (ok bool, err error) {
-	// As for a document, this comes before memory is asked.
+	// As for a document, check that the read is allowed before using the cache.
 	places, err := s.lies(in)
 	if err != nil {
 		return false, err
@@ -51,7 +52,7 @@ func (s *snapshot) known(in int, x placement.IndexID, key []byte, fn func(IndexE
 	return true, nil
 }
 
-// remember says which entries one key has: those that the engine has shown.
+// cacheEntries caches all entries of one key, as read from the engine.
 func (s *snapshot) remember(x placement.IndexID, key []byte, all mvcc.EntryList) {
 	point := s.appendPoint(x, key)
 	s.m.newest.Fill(point, &mvcc.Row{Body: all}, func() bool {
@@ -65,11 +66,11 @@ func (v *visit) appendPoint(x placement.IndexID, key []byte) []byte {
 	return v.key
 }
 
-// oneKey says that a search is for one key, and its entries as they are now.
+// oneKey reports whether a scan reads the current entries of a single key.
 func (s *snapshot) oneKey(r *index.Range, reverse bool) bool { return r.Whole && !reverse && s.at == 0 }
 
-// gather adds an entry to those of one key; nil: they are too many to be remembered, or it is of
-// another one.
+// gather appends an entry to the list of one key. It returns nil if the list is too large to cache, or if the entry
+// has another key.
 func gather(all mvcc.EntryList, key []byte, e *mvcc.Entry) mvcc.EntryList {
 	if all == nil || len(all) > maxKnownEntries || !bytes.Equal(e.Key, key) {
 		return nil
@@ -77,5 +78,5 @@ func gather(all mvcc.EntryList, key []byte, e *mvcc.Entry) mvcc.EntryList {
 	return all.Add(e)
 }
 
-// maxKnownEntries bounds what is remembered of one key.
+// maxKnownEntries limits the cached bytes of one key.
 const maxKnownEntries = 4 << 10

@@ -10,14 +10,14 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// KeyNames is what a row's key says.
+// KeyNames describes a row's key.
 type KeyNames struct {
 	Collection placement.CollectionID // 0: none
 	ID         string                 // of a document
-	What       string                 // for people
+	What       string                 // a description for operators
 }
 
-// DescribeKey takes a key without its group apart, whatever it is.
+// DescribeKey describes a key without its group. The key may be of any kind, or malformed.
 func DescribeKey(rest []byte) KeyNames {
 	var p, c uint32
 	if len(rest) == 0 {

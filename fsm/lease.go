@@ -17,25 +17,11 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// A history lease keeps what a reader at a time needs of a collection, however
-// old it becomes: the collection's horizon does not rise above the lease's time.
-//
-//	Lease, Lease, … → EndLease
-//	               ↘ its quota is used up
-//
-// A lease on all collections keeps them where they are, or at its time if that is
-// later: copies and feeds hold one. Its quota counts the versions of all of them.
-//
-// Apply refuses a lease below the horizon, and clamps the horizon to the leases:
-// both are in one log, so there is no moment between. The leader ends those that
-// are not renewed. An ended lease keeps nothing; it stays in the list for a
-// while, to tell its reader why.
-
-// Bounds of one group's leases.
+// Limits on the leases of one group.
 const (
-	// MaxLeases is how many there may be, ended ones included.
+	// MaxLeases is the maximum number of leases, including ended ones.
 	MaxLeases = 1024
-	// MaxLeaseOwner is the longest text that says who reads.
+	// MaxLeaseOwner is the maximum length of Lease.Owner.
 	MaxLeaseOwner = 128
 	// maxLeasesForUsers is the number of live leases from which on only those without a holder can be placed.
 	// The rest is for consumer groups, jobs and administrators.
@@ -78,41 +64,56 @@ func (l *Lease) readOwner(b []byte) {
 	}
 }
 
-// LeaseID names a lease. One reader may have leases on several collections.
+// LeaseID identifies a lease. One reader may have leases on several collections.
 type LeaseID struct {
 	Reader     [16]byte               // random
-	Collection placement.CollectionID // 0: all, those to come included
+	Collection placement.CollectionID // 0: all collections, including future ones
 }
 
 func (id LeaseID) compare(o LeaseID) int {
 	return cmp.Or(cmp.Compare(id.Collection, o.Collection), bytes.Compare(id.Reader[:], o.Reader[:]))
 }
 
-// Lease places a history lease, or renews the one with this ID. A renewal may
-// move the time up, never down. One that has ended is placed again if its time
-// is not below the horizon yet.
+// Lease acquires a history lease, or renews the one with this ID.
+//
+// A long scan, a backup or a change stream may need versions for longer than the retention period, but a reader that
+// has failed must not retain them forever. A lease keeps the history horizon of a collection from rising above At:
+//  1. The reader acquires the lease. Apply rejects it if At is already below the horizon.
+//  2. Apply limits every Horizon command to the live leases. A lease on all collections is accepted whatever their
+//     horizons, and stops each one at At, or where it is if that is later.
+//  3. The reader renews the lease. A renewal may raise At, but never lowers it.
+//  4. The reader releases the lease with EndLease. The leader ends it if it is not renewed in time, or if the disk is
+//     full. Apply ends it if it retains more than its quota, which for a lease on all collections counts the versions
+//     of all of them.
+//
+// An ended lease retains nothing. It stays listed for a while, so that its reader can learn the reason. It can be
+// acquired again if At is not below the horizon yet.
+//
+// Invariants:
+//   - Leases and horizons change in the same log, so a horizon cannot pass a lease between the check and the grant.
+//   - An expiry names the number of renewals that the leader saw, so a renewal that is applied first prevails.
 type Lease struct {
 	ID LeaseID
-	At hlc.Timestamp // reads at this time stay possible
-	// Seconds without a renewal after which the leader ends it.
+	At hlc.Timestamp // reads at this timestamp stay possible
+	// Seconds is the time without a renewal after which the leader ends the lease.
 	Seconds uint32
-	// Quota is about how many bytes of versions the group may keep for it beyond
-	// what the collection's retention keeps; then it ends. 0: any number.
+	// Quota limits the estimated bytes of versions that the lease retains beyond the collection's retention. A lease
+	// that exceeds it ends. 0 means no limit.
 	Quota uint64
-	Owner string // who reads, for people
+	Owner string // describes the reader, for operators
 
 	Holder LeaseHolder
 }
 
-// LeaseEnd is why a lease has ended. Numbers are on disk.
+// LeaseEnd is the reason for which a lease has ended. The values are stored on disk.
 type LeaseEnd uint8
 
-// The reasons.
+// The reasons for which a lease ends.
 const (
-	LeaseLive    LeaseEnd = 0 // it has not
-	LeaseDone    LeaseEnd = 1 // its reader needs it no more: nothing is left of it
+	LeaseLive    LeaseEnd = 0 // it has not ended
+	LeaseDone    LeaseEnd = 1 // its reader has released it, which deletes it
 	LeaseExpired LeaseEnd = 2 // it was not renewed
-	LeaseFull    LeaseEnd = 3 // it kept more than its quota
+	LeaseFull    LeaseEnd = 3 // it exceeded its quota
 	LeaseNoDisk  LeaseEnd = 4 // the disk is full
 )
 
@@ -132,28 +133,27 @@ func (e LeaseEnd) String() string {
 	return fmt.Sprintf("for the unknown reason %d", uint8(e))
 }
 
-// EndLease ends a lease. A reader's own (LeaseDone) removes it.
+// EndLease ends a lease. With LeaseDone, it also deletes the lease.
 type EndLease struct {
 	ID LeaseID
-	// Renewals is how often it was renewed when its end was decided: one that was
-	// renewed since goes on. With LeaseDone it is not looked at.
+	// Renewals is the lease's number of renewals when the leader decided to end it. If the lease was renewed since,
+	// the command has no effect. LeaseDone ignores this field.
 	Renewals uint64
 	Why      LeaseEnd
 }
 
-// LeaseState is a lease as the group has it. Its row:
+// LeaseState is the replicated state of a lease. Its row:
 //
 //	| format u8 = 1 | at, placed, renewed, quota, renewals, base, seconds, ended u64 | owner |
 type LeaseState struct {
 	Lease
 	Placed   hlc.Timestamp
-	Renewed  hlc.Timestamp // or placed
+	Renewed  hlc.Timestamp // equals Placed until the first renewal
 	Renewals uint64
 	Ended    LeaseEnd
 
-	// base is, plus one, the fewest superseded versions that there were since the
-	// lease began to keep the horizon down: about what there would be without it.
-	// 0: it has not begun.
+	// base is one more than the minimum number of superseded versions since the lease began to hold back the horizon.
+	// That estimates their number without the lease. 0 means that the lease has not held back the horizon yet.
 	base uint64
 }
 
@@ -188,7 +188,7 @@ func (l *Lease) check() error {
 	return nil
 }
 
-// placeLease places or renews one.
+// placeLease acquires or renews a lease.
 func (a *applier) placeLease(at hlc.Timestamp, l *Lease, r *Result) error {
 	no := func(code api.Code, detail string) error {
 		r.Wire.Error, r.Detail = &api.Error{Code: code}, detail
@@ -203,7 +203,7 @@ func (a *applier) placeLease(at hlc.Timestamp, l *Lease, r *Result) error {
 	}
 	now := max(at, a.meta.clock)
 	next := LeaseState{Lease: *l, Placed: now, Renewed: now}
-	next.Owner = string(append([]byte(nil), l.Owner...)) // the entry's memory is not ours
+	next.Owner = string(append([]byte(nil), l.Owner...)) // Owner aliases the entry
 	was, known := a.view.leases[l.ID]
 	switch {
 	case known && was.Ended == LeaseLive:
@@ -249,7 +249,7 @@ func (v *view) admitsLease(h LeaseHolder) bool {
 	return own < int(h.Quota) && all < maxLeasesForUsers
 }
 
-// oldestEnded is the lease that ended and was placed first.
+// oldestEnded returns the ended lease that was acquired first.
 func (a *applier) oldestEnded() (oldest LeaseID, found bool) {
 	var placed hlc.Timestamp
 	for id, l := range a.view.leases {
@@ -260,7 +260,7 @@ func (a *applier) oldestEnded() (oldest LeaseID, found bool) {
 	return oldest, found
 }
 
-// endLease ends one, if it was not renewed meanwhile.
+// endLease ends a lease, unless it was renewed meanwhile.
 func (a *applier) endLease(e *EndLease) error {
 	l, known := a.view.leases[e.ID]
 	switch {
@@ -288,8 +288,8 @@ func (a *applier) removeLease(id LeaseID) error {
 	return a.delete(a.key)
 }
 
-// leased is how far a collection's horizon may rise: to no time that a lease
-// keeps. A lease that has kept more than its quota ends here.
+// clampToLeases returns the highest horizon up to to that the live leases allow for a collection. It ends the leases
+// that have exceeded their quota.
 func (a *applier) leased(c placement.CollectionID, to hlc.Timestamp) (hlc.Timestamp, error) {
 	if mutant.On(mutant.HorizonPassesLease) {
 		return to, nil
@@ -301,7 +301,7 @@ func (a *applier) leased(c placement.CollectionID, to hlc.Timestamp) (hlc.Timest
 			switch {
 			case l.Ended != LeaseLive || l.At >= to:
 				continue
-			case on == 0 && l.Quota == 0: // a copy's: what it keeps is not counted
+			case on == 0 && l.Quota == 0: // a backup's lease has no quota
 				to = l.At
 				continue
 			case size == 0 && on == 0:
@@ -321,7 +321,7 @@ func (a *applier) leased(c placement.CollectionID, to hlc.Timestamp) (hlc.Timest
 	return to, nil
 }
 
-// keepLease notes what a lease keeps, and ends it if that is more than its quota.
+// enforceQuota updates the baseline of a lease, or ends the lease if it exceeds its quota.
 func (a *applier) keepLease(l *LeaseState, superseded, size uint64) (within bool, err error) {
 	switch {
 	case l.base == 0 || superseded < l.base-1:
@@ -334,7 +334,7 @@ func (a *applier) keepLease(l *LeaseState, superseded, size uint64) (within bool
 	return true, nil
 }
 
-// supersededOfAll is supersededOf all collections together.
+// supersededOfAll is like supersededOf, for all collections together.
 func (a *applier) supersededOfAll() (versions, size uint64) {
 	var sum counts
 	for k, n := range a.m.counts {
@@ -348,7 +348,7 @@ func (a *applier) supersededOfAll() (versions, size uint64) {
 	return sum.superseded()
 }
 
-// keeps is about how many versions are there because of the lease.
+// keeps estimates the number of versions that only this lease retains.
 func (l *LeaseState) keeps(superseded uint64) uint64 {
 	if l.base == 0 || l.Ended != LeaseLive {
 		return 0
@@ -356,8 +356,7 @@ func (l *LeaseState) keeps(superseded uint64) uint64 {
 	return superseded - min(superseded, l.base-1)
 }
 
-// supersededOf counts a collection's superseded versions, and says how large one
-// is, about: as a living document, or a quarter KiB if none lives.
+// supersededOf counts a collection's superseded versions, and estimates the size of one (see counts.superseded).
 func supersededOf(partitions []placement.PartitionID, c placement.CollectionID, countsOf func(countKey) counts) (versions, size uint64) {
 	var sum counts
 	for _, p := range partitions {
@@ -377,17 +376,16 @@ func (v *view) leasesOn(c placement.CollectionID) (ids []LeaseID) {
 	return ids
 }
 
-// HeldHistory is a lease with what it keeps.
+// LeaseUsage is a lease with the history that it retains.
 type HeldHistory struct {
 	LeaseState
-	// Versions are the collection's old versions while the lease keeps its horizon down, and Bytes their size,
-	// about. They include those within the retention period.
-	// Several leases on one collection may keep the same ones.
+	// Versions counts the collection's superseded versions while the lease holds back its horizon, and Bytes
+	// estimates their size. Both include the versions within the retention period. Several leases on one collection
+	// may retain the same versions.
 	Versions, Bytes uint64
 }
 
-// Leases lists the group's history leases, those that have ended lately
-// included, in order.
+// Leases returns the group's history leases in order, including recently ended ones.
 func (m *Machine) Leases() []HeldHistory {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -396,7 +394,7 @@ func (m *Machine) Leases() []HeldHistory {
 		return nil
 	}
 	type kept struct{ versions, size uint64 }
-	by := map[placement.CollectionID]kept{0: {}} // what one on all collections keeps is not counted
+	by := map[placement.CollectionID]kept{0: {}} // no usage is reported for leases on all collections
 	all := make([]HeldHistory, 0, len(v.leases))
 	for id, l := range v.leases {
 		k, ok := by[id.Collection]

@@ -16,7 +16,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// txnKey names a transaction at one partition.
+// txnKey identifies a transaction at one partition.
 type txnKey struct {
 	partition placement.PartitionID
 	id        txn.ID
@@ -26,27 +26,27 @@ func (k txnKey) compare(o txnKey) int {
 	return cmp.Or(cmp.Compare(k.partition, o.partition), cmp.Compare(k.id.Time, o.id.Time), bytes.Compare(k.id.Random[:], o.id.Random[:]))
 }
 
-// docRef names a document.
+// docRef identifies a document.
 type docRef struct {
 	partition  placement.PartitionID
 	collection placement.CollectionID
 	id         string
 }
 
-// held is a prepared transaction at one partition. It is never changed.
+// preparedTxn is a prepared transaction at one partition. It is immutable.
 type held struct {
 	txnKey
 	rec       txn.PreparedRecord
 	size      int  // of the record
-	groupWide bool // one of its ranges is
+	groupWide bool // one of its ranges covers the whole group
 	filtered  []filteredRange
 
-	// Room for what most hold of a partition: one document.
+	// Inline storage for the common case of one document per partition.
 	read   [1]txn.Read
 	intent [1]txn.Intent
 }
 
-// newHeld takes a record as it is stored, with its memory.
+// newPreparedTxn decodes a stored record. The result aliases record.
 func newHeld(k txnKey, record []byte) (*held, error) {
 	h := &held{txnKey: k, size: len(record)}
 	h.rec.Reads, h.rec.Intents = h.read[:0], h.intent[:0]
@@ -62,25 +62,42 @@ func newHeld(k txnKey, record []byte) (*held, error) {
 	return h, nil
 }
 
-// staged is home's answer to who asks about what it has staged.
+// staged returns the coordinator partition's response for a staged transaction.
 func (h *held) staged() txn.Answer {
 	return txn.Answer{State: txn.Staged, At: h.rec.At, Participants: h.rec.Participants, Duplicate: true}
 }
 
-// sharers are those that hold a document shared, in their order: mostly one.
+// sharers are the holders of a shared lock on a document, in order of acquisition. Usually there is one.
 type sharers struct {
 	first *held
 	more  []*held
 }
 
-// lockTable is what the records of prepared and committed transactions say, by
-// what is asked of it. It repeats rows and the tail: losing it loses nothing.
+// lockTable indexes the records of prepared and committed transactions.
+//
+// Between Prepare and Resolve, no other write may invalidate what a transaction has read or will write. A prepared
+// record lists all of that, so locks and intents need no rows of their own. The table derives them from the records:
+//   - An intent is an exclusive lock on its document. It conflicts with all reads and writes of other transactions.
+//   - A read, including that of a missing document, is a shared lock. It conflicts with writes.
+//   - A range of IDs, a range of index keys or a filter is a shared predicate lock. It conflicts with the writes that
+//     would change its result (see also txnsearch.go and txnfilter.go).
+//
+// Apply never waits. It rejects a Write that meets a lock with api.CodeLocked, and a transaction with a conflict;
+// both name the holder. The leader can wait before it proposes (Machine.Blockers).
+//
+// A Machine has two tables. Apply reads and modifies Machine.txns without locking. Readers use Machine.locks, which
+// gets the same changes after the batch is readable.
+//
+// Invariants:
+//   - A document has at most one intent.
+//   - The table is a function of the stored records, so it is rebuilt after a restart, a Raft snapshot or a move.
+//   - A reader that checks the table first and the rows second finds either a transaction's intent or its version.
 type lockTable struct {
 	prepared  map[txnKey]*held
 	committed map[txnKey]*txn.CommittedRecord
 	excl      map[docRef]*held
 	shared    map[docRef]sharers
-	ranged    []*held // those that hold ranges of more than a document
+	ranged    []*held // those that lock a range of more than one document
 	bytes     int     // of the prepared records
 	// writers are the prepared records with intents.
 	writers map[placement.PartitionID][]*held
@@ -93,7 +110,7 @@ func newLockTable() lockTable {
 	}
 }
 
-// writes says whether a prepared transaction is about to write documents of a collection.
+// writes reports whether a prepared transaction has an intent in a collection.
 func (t *lockTable) writes(c placement.CollectionID) bool {
 	for _, h := range t.prepared {
 		if slices.ContainsFunc(h.rec.Intents, func(n txn.Intent) bool { return n.Collection == c }) {
@@ -134,7 +151,7 @@ func (t *lockTable) add(h *held) {
 	}
 }
 
-// eachShared calls fn with the documents that are held shared by themselves: those that were read, or missed.
+// eachShared calls fn for each document on which h has a shared point lock, whether or not the document exists.
 func (h *held) eachShared(fn func(docRef)) {
 	for i := range h.rec.Reads {
 		fn(docRef{h.partition, h.rec.Reads[i].Collection, h.rec.Reads[i].ID})
@@ -183,13 +200,13 @@ func without(list []*held, h *held) []*held {
 	return list
 }
 
-// blocks is who keeps a document from being written: a holder of an intent, or
-// of a shared lock on it or on a range around it. Ranges with a filter are left to filterHolder.
+// blocks returns a transaction that blocks a write of a document, or nil. That is the holder of an intent, or of a
+// shared lock on the document or on a range that contains it. filterHolder checks the ranges with a filter.
 func (t *lockTable) blocks(p placement.PartitionID, c placement.CollectionID, id string) *held {
 	return t.blocksOther(p, c, id, txn.ID{})
 }
 
-// blocksOther leaves out what a transaction holds itself.
+// blocksOther is like blocks, but ignores the locks of self.
 func (t *lockTable) blocksOther(p placement.PartitionID, c placement.CollectionID, id string, self txn.ID) *held {
 	k := docRef{p, c, id}
 	if h := t.excl[k]; h != nil && h.id != self {
@@ -219,7 +236,7 @@ func (t *lockTable) blocksOther(p placement.PartitionID, c placement.CollectionI
 	return nil
 }
 
-// intentOn is who is about to write a document.
+// intentOn returns the transaction other than self that has an intent on a document, or nil.
 func (t *lockTable) intentOn(p placement.PartitionID, c placement.CollectionID, id string, self txn.ID) *held {
 	if h := t.excl[docRef{p, c, id}]; h != nil && h.id != self {
 		return h
@@ -227,10 +244,10 @@ func (t *lockTable) intentOn(p placement.PartitionID, c placement.CollectionID, 
 	return nil
 }
 
-// single says that a range is of one document. A transaction may have thousands of these.
+// single reports whether a range covers exactly one document. A transaction may have thousands of such ranges.
 func single(r *txn.Range) bool { return r.From != "" && r.From == r.To && r.Contains(r.From) }
 
-// intentIn is who is about to write a document of a range, and which.
+// intentIn returns a transaction other than self that has an intent in a range, and the ID of that document.
 func (t *lockTable) intentIn(p placement.PartitionID, r *txn.Range, self txn.ID) (*held, string) {
 	if single(r) {
 		return t.intentOn(p, r.Collection, r.From, self), r.From
@@ -244,14 +261,14 @@ func (t *lockTable) intentIn(p placement.PartitionID, r *txn.Range, self txn.ID)
 	for _, h := range writers {
 		for i := 0; h.id != self && i < len(h.rec.Intents); i++ {
 			if n := &h.rec.Intents[i]; n.Collection == r.Collection && r.Contains(n.ID) && (first == nil || n.ID < at) {
-				first, at = h, n.ID // the first, so that every replica names the same
+				first, at = h, n.ID // the lowest ID, so that every replica reports the same
 			}
 		}
 	}
 	return first, at
 }
 
-// has says whether a record is there.
+// has reports whether a record exists.
 func (t *lockTable) has(k txnRow) bool {
 	if k.role == mvcc.RolePrepared {
 		return t.prepared[k.txnKey] != nil
@@ -259,7 +276,7 @@ func (t *lockTable) has(k txnRow) bool {
 	return t.committed[k.txnKey] != nil
 }
 
-// append appends a record that is there.
+// append appends the encoding of a record, which must exist.
 func (t *lockTable) append(dst []byte, k txnRow) []byte {
 	if k.role == mvcc.RolePrepared {
 		return t.prepared[k.txnKey].rec.Append(dst)
@@ -267,7 +284,7 @@ func (t *lockTable) append(dst []byte, k txnRow) []byte {
 	return t.committed[k.txnKey].Append(dst)
 }
 
-// load takes a record in as it is stored, with its memory; nil: it is gone.
+// load adds a stored record, which the table then aliases. A nil record removes it.
 func (t *lockTable) load(k txnRow, record []byte) error {
 	switch {
 	case record == nil && k.role == mvcc.RolePrepared:
@@ -290,8 +307,7 @@ func (t *lockTable) load(k txnRow, record []byte) error {
 	return nil
 }
 
-// loadTxns makes the table of what is stored in rows: the tail is to be laid
-// over it.
+// loadTxns builds a table from the records that have their own rows. The caller must overlay the entry metadata.
 func loadTxns(r *mvcc.Reader, g placement.GroupID, partitions []placement.PartitionID) (lockTable, error) {
 	t := newLockTable()
 	for _, p := range partitions {
@@ -311,12 +327,12 @@ func loadTxns(r *mvcc.Reader, g placement.GroupID, partitions []placement.Partit
 	return t, nil
 }
 
-// lockChange is one step from a table to the next.
+// lockChange is one modification of a lockTable.
 type lockChange struct {
 	add, remove *held
 	committed   txnKey
-	record      *txn.CommittedRecord // nil: the record of committed is gone
-	of          bool                 // the change is of committed
+	record      *txn.CommittedRecord // nil deletes the record of committed
+	of          bool                 // the change applies to committed
 }
 
 func (t *lockTable) apply(c *lockChange) {
@@ -332,14 +348,14 @@ func (t *lockTable) apply(c *lockChange) {
 	}
 }
 
-// lockBoard is the table as readers see it. A lock comes on it after the batch
-// that took it, and leaves it after what it became is readable.
+// publishedLocks is the readers' copy of the lock table. A lock is added after the batch that acquired it is
+// committed, and is removed after the versions that replace its intents are readable.
 type lockBoard struct {
-	count atomic.Int64 // prepared transactions, so that most readers need no more
+	count atomic.Int64 // number of prepared transactions; if 0, readers skip mu
 
 	mu      sync.RWMutex
 	table   lockTable     // guarded by mu
-	changed chan struct{} // guarded by mu; closed when something was taken off; nil: nobody waits
+	changed chan struct{} // guarded by mu; closed by the next change; nil: no waiter
 }
 
 func (b *lockBoard) replace(t lockTable) {
@@ -366,23 +382,23 @@ func (b *lockBoard) wakeLocked() {
 	}
 }
 
-// Holder is a prepared transaction at one partition.
+// Holder describes a prepared transaction at one partition.
 type Holder struct {
 	ID        txn.ID
 	Partition placement.PartitionID
 	Home      placement.PartitionID
-	At        hlc.Timestamp // p
+	At        hlc.Timestamp // the prepare timestamp
 	Deadline  hlc.Timestamp
 	Born      hlc.Timestamp
-	Reads     int // documents and ranges that it holds shared
+	Reads     int // shared locks on documents and ranges
 	Writes    int
 
-	// Of Blockers: what it keeps from the command, the first it was found to.
+	// Blockers sets these to the first document on which the transaction blocks the command.
 	Collection placement.CollectionID
 	Document   string
 }
 
-// Staged says whether this is the home of the transaction, and has staged it.
+// Staged reports whether a transaction is staged at this coordinator partition.
 func (m *Machine) Staged(home placement.PartitionID, id txn.ID) bool {
 	if m.locks.count.Load() == 0 {
 		return false
@@ -393,7 +409,7 @@ func (m *Machine) Staged(home placement.PartitionID, id txn.ID) bool {
 	return h != nil && len(h.rec.Participants) > 0
 }
 
-// Prepared says whether a transaction is prepared at a partition, and not resolved.
+// Prepared reports whether a transaction is prepared at a partition, and not resolved yet.
 func (m *Machine) Prepared(p placement.PartitionID, id txn.ID) bool {
 	if m.locks.count.Load() == 0 {
 		return false
@@ -403,7 +419,7 @@ func (m *Machine) Prepared(p placement.PartitionID, id txn.ID) bool {
 	return m.locks.table.prepared[txnKey{p, id}] != nil
 }
 
-// Changed is closed when any transaction has let go of its locks, or taken some.
+// Changed returns a channel that is closed by the next change of the lock table.
 func (m *Machine) Changed() <-chan struct{} {
 	m.locks.mu.Lock()
 	defer m.locks.mu.Unlock()
@@ -424,12 +440,11 @@ func (h *held) holder() Holder {
 	}
 }
 
-// LocksHeld is how many transactions are prepared here.
+// LocksHeld returns the number of prepared transactions, counted once per partition.
 func (m *Machine) LocksHeld() int { return int(m.locks.count.Load()) }
 
-// IntentsOn are the prepared transactions that are about to write documents. A
-// reader asks before it reads: who is not listed has either not prepared yet,
-// or what it wrote is readable.
+// IntentsOn returns the prepared transactions that have an intent on one of the documents. A reader calls it before
+// it reads. A transaction that is not returned has either not prepared yet, or its versions are readable.
 func (m *Machine) IntentsOn(keys []ReadKey) []Holder {
 	if m.locks.count.Load() == 0 || mutant.On(mutant.IntentsUnread) {
 		return nil
@@ -446,8 +461,7 @@ func (m *Machine) IntentsOn(keys []ReadKey) []Holder {
 	return out
 }
 
-// IntentsIn are those that are about to write documents of a range, of any
-// collection if it names none.
+// IntentsIn returns the prepared transactions that have an intent in a range. Collection 0 matches all collections.
 func (m *Machine) IntentsIn(s *Range) []Holder {
 	if m.locks.count.Load() == 0 || mutant.On(mutant.IntentsUnread) {
 		return nil
@@ -471,9 +485,9 @@ func (m *Machine) IntentsIn(s *Range) []Holder {
 	return out
 }
 
-// Undecided are the prepared transactions that are about to write documents of
-// these collections (nil: of any), and a clock: what was prepared before and is
-// not listed any more was resolved, with a timestamp at or below it.
+// Undecided returns the prepared transactions that have an intent in one of the collections (nil: in any), and the
+// group clock. A transaction that prepared earlier and is not returned was resolved, with a timestamp at or below
+// that clock.
 func (m *Machine) Undecided(collections []placement.CollectionID) ([]Holder, hlc.Timestamp) {
 	var out []Holder
 	if m.locks.count.Load() > 0 {
@@ -496,9 +510,8 @@ func within(c placement.CollectionID, collections []placement.CollectionID) bool
 	return collections == nil || slices.Contains(collections, c)
 }
 
-// Writes says whether a command may give documents of these collections (nil:
-// of any) versions at a timestamp that it is yet to get. Resolve does not: its
-// timestamp was fixed by home.
+// Writes reports whether a command may write versions in one of the collections (nil: in any), at a timestamp that is
+// not assigned yet. Resolve does not, because the decision has fixed its timestamp.
 func (c *Command) Writes(collections []placement.CollectionID) bool {
 	if c.Write != nil {
 		return within(c.Write.Collection, collections)
@@ -511,10 +524,9 @@ func (c *Command) Writes(collections []placement.CollectionID) bool {
 	return false
 }
 
-// Touches says whether a command may begin something that a reader of these
-// documents has to see: a version, an intent, or that they are not this group's,
-// or nobody's, any more. What only ends a transaction that has prepared does not:
-// until then the reader finds its intents.
+// Touches reports whether a reader of the documents must wait for a command. That is so if the command may write a
+// version or an intent of one of them, change the ownership of partitions, or drop their collection. A command that
+// only ends a prepared transaction does not count, because the reader finds its intents until then.
 func (c *Command) Touches(keys []ReadKey) bool {
 	doc := func(p placement.PartitionID, of placement.CollectionID, id string) bool {
 		return slices.ContainsFunc(keys, func(k ReadKey) bool { return k.Partition == p && k.Collection == of && k.ID == id })
@@ -537,7 +549,7 @@ func (c *Command) Touches(keys []ReadKey) bool {
 	return false
 }
 
-// Documents is how many documents a command may write.
+// Documents returns the number of documents that a command may write.
 func (c *Command) Documents() (n int) {
 	if c.Txn == nil {
 		return 1
@@ -548,9 +560,8 @@ func (c *Command) Documents() (n int) {
 	return n
 }
 
-// Blockers are the prepared transactions that a command would be refused for,
-// and a channel that is closed when any transaction has let go of its locks,
-// or taken some.
+// Blockers returns the prepared transactions whose locks would make Apply reject a command. If there are any, it also
+// returns a channel that is closed by the next change of the lock table.
 func (m *Machine) Blockers(c *Command) ([]Holder, <-chan struct{}) {
 	if m.locks.count.Load() == 0 {
 		return nil, nil
@@ -592,7 +603,7 @@ func (m *Machine) Blockers(c *Command) ([]Holder, <-chan struct{}) {
 	return out, m.locks.changedLocked()
 }
 
-// Holders are all prepared transactions, in order of their partitions and IDs.
+// Holders returns all prepared transactions, ordered by partition and ID.
 func (m *Machine) Holders() []Holder {
 	if m.locks.count.Load() == 0 {
 		return nil
@@ -611,7 +622,7 @@ func sortHolders(hs []Holder) {
 	slices.SortFunc(hs, func(a, b Holder) int { return txnKey{a.Partition, a.ID}.compare(txnKey{b.Partition, b.ID}) })
 }
 
-// addHolder adds a transaction at a partition to a list that names each once.
+// addHolder appends h, unless the list already has that transaction at that partition.
 func addHolder(list []Holder, h Holder) []Holder {
 	if slices.ContainsFunc(list, func(o Holder) bool { return o.ID == h.ID && o.Partition == h.Partition }) {
 		return list
@@ -627,7 +638,7 @@ type Unfinished struct {
 	Record *txn.CommittedRecord
 }
 
-// Unfinished are all of them whose commit timestamp is at or below at.
+// Unfinished returns the unfinished transactions whose commit timestamp is at or below at.
 func (m *Machine) Unfinished(at hlc.Timestamp) []Unfinished {
 	m.locks.mu.RLock()
 	defer m.locks.mu.RUnlock()

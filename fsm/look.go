@@ -17,26 +17,22 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// A read in two looks. The first look reads at any replica, without waiting, and notes what
-// it has read (Glance). The second asks each leader whether any of that has changed since
-// (Touching, then Unchanged). router/engine/commit/DESIGN.md has the rules and their proof.
-
-// Seen is what a first look has read of one collection in one group: rows that were there, and
-// places where there was none.
+// ReadSet is what an OptimisticRead has read of one collection in one group. Its key spans cover both the rows that
+// it found and the gaps in which it found none.
 type Seen struct {
-	Since      uint64 // all log entries up to this one were readable when the look began
+	Since      uint64 // the applied index when the read began
 	Collection placement.CollectionID
 	spans      []keySpan
 	indexes    []seenIndex
 }
 
-// keySpan is the keys of rows from start up to, and without, end. They have neither the group
-// nor a time. From cluster level 5 on, a span of documents in anyPartition stands for one in each partition.
+// keySpan is the row keys [start, end), without the group and the timestamp. From cluster level 5 on, a span of
+// documents in anyPartition stands for that span in every partition.
 type keySpan struct{ start, end string }
 
 const anyPartition = placement.PartitionID(math.MaxUint32)
 
-// inAnyPartition is how the keys of such a span begin.
+// inAnyPartition is the key prefix of such a span.
 var inAnyPartition = string(mvcc.AppendNumbered(nil, 0, mvcc.KindDocument, uint32(anyPartition))[groupBytes:])
 
 func (p keySpan) has(key string) bool {
@@ -47,8 +43,8 @@ func (p keySpan) has(key string) bool {
 	return key >= p.start && key < p.end
 }
 
-// seenIndex is an index that was searched, and the traits of its documents then: a plan looks
-// only where such documents can have keys.
+// scannedIndex is an index that was scanned, with its traits at that time. A plan scans only the ranges in which
+// documents with those traits can have keys.
 type seenIndex struct {
 	id     placement.IndexID
 	traits index.Traits
@@ -69,35 +65,55 @@ func (s *Seen) addSpan(start, end []byte) {
 	s.spans = append(s.spans, keySpan{string(start[groupBytes:]), string(end[groupBytes:])})
 }
 
-// Glance is a Snapshot of what is applied here, whoever leads. It remembers what it reads.
+// OptimisticRead is a Snapshot of this replica's applied state that records its read set.
+//
+// A linearizable read at a consistent snapshot must close a timestamp in every group before it starts. Most small
+// reads overlap no write, so they run first and are validated afterwards:
+//  1. Machine.OptimisticRead notes the applied index, at any replica and without waiting.
+//  2. The query reads the newest versions. Each lookup and scan adds its key span to the ReadSet. The rows may come
+//     from different states, or be stale.
+//  3. The group's leader confirms its leadership. Machine.ConflictingIntents then returns the prepared transactions
+//     that would write into the read set, whose outcomes the caller must determine.
+//  4. Machine.ValidateReadSet checks that no entry after the noted index has written into the read set. If validation
+//     fails, the caller discards the result and repeats the read.
+//
+// Invariants:
+//   - The applied index is noted before the first read, so every row is at least as new as that index.
+//   - Apply lists a transaction's rows before it removes its intents. Step 3 precedes step 4, so one of them sees the
+//     transaction.
+//   - Validation fails if the list of written rows does not reach back to the noted index, or if a scanned index has
+//     changed its traits.
+//
+// So a valid read set is unchanged from the noted index until the validation. router/engine/commit/DESIGN.md has the
+// rules for several groups, and their proof.
 type Glance struct {
 	snapshot
 	seen    Seen
-	planned *indexSet // the indexes that a Joint has told its planner of
+	planned *indexSet // the indexes that a JointRead has reported to its planner
 }
 
-// ErrGlance rejects a read that is too large for the optimistic protocol.
+// ErrReadTooLarge rejects a read that is too large for the optimistic protocol, or that it does not support.
 var ErrGlance = errors.New("fsm: the read is too large to be validated")
 
 // MaxScanned is how many documents an optimistic scan of several partitions examines. It is low,
 // because that work is wasted on every scan of a large collection.
 const MaxScanned = 256
 
-// maxSeen is how many places one look has at most: the second one compares each with every row that
-// was written meanwhile.
+// maxReadSetSpans limits the size of a read set. Validation compares each span with every row that was written
+// meanwhile.
 const maxSeen = 4000
 
-// Glance begins a first look.
+// OptimisticRead begins an optimistic read of a footprint.
 func (m *Machine) Glance(f Footprint) *Glance {
 	g := &Glance{}
-	// Before anything is read: what is read may then be newer than noted, never older.
+	// Note the index before the first read. The rows may then be newer than the index, but never older.
 	g.seen.Since = m.Applied()
 	g.visit = m.visit(g.seen.Since, 0, f)
 	g.glance = true
 	return g
 }
 
-// Seen is what was read so far.
+// ReadSet returns what was read so far.
 func (g *Glance) Seen() *Seen {
 	if mutant.On(mutant.LookNotedLate) && g.visit != nil {
 		g.seen.Since = g.m.Applied()
@@ -105,14 +121,14 @@ func (g *Glance) Seen() *Seen {
 	return &g.seen
 }
 
-// Untracked sets aside what was read so far. restore brings it back, and forgets what was read since.
+// Untracked sets the read set aside. restore brings it back, and discards what was recorded in between.
 func (g *Glance) Untracked() (restore func()) {
 	seen := g.seen
 	g.seen.spans, g.seen.indexes = nil, nil
 	return func() { g.seen = seen }
 }
 
-// document remembers that a document was looked up.
+// trackDocument adds a document to the read set.
 func (g *Glance) document(k *ReadKey) {
 	g.key = append(mvcc.AppendDocument(g.key[:0], g.m.group, k.Partition, k.Collection, k.ID), 0)
 	key := string(g.key[groupBytes:])
@@ -120,7 +136,7 @@ func (g *Glance) document(k *ReadKey) {
 	g.seen.spans = append(g.seen.spans, keySpan{key[:len(key)-1], key})
 }
 
-// Visit is Snapshot's.
+// Visit implements Snapshot. It does not read old versions.
 func (g *Glance) Visit(version uint64, fn func(i int, d api.Document, err error)) error {
 	if version != 0 {
 		return ErrGlance
@@ -131,7 +147,7 @@ func (g *Glance) Visit(version uint64, fn func(i int, d api.Document, err error)
 	return g.snapshot.Visit(0, fn)
 }
 
-// Get is Snapshot's.
+// Get implements Snapshot. It does not read old versions.
 func (g *Glance) Get(k ReadKey, version uint64) (api.Document, error) {
 	if version != 0 {
 		return api.Document{}, ErrGlance
@@ -140,13 +156,13 @@ func (g *Glance) Get(k ReadKey, version uint64) (api.Document, error) {
 	return g.snapshot.Get(k, 0)
 }
 
-// History is refused.
+// History always returns ErrReadTooLarge.
 func (g *Glance) History(ReadKey, uint64, int, bool) ([]api.Document, bool, error) {
 	return nil, false, ErrGlance
 }
 
-// Count is Snapshot's for a whole collection without a timestamp, which reads counters. It depends on
-// every document.
+// Count implements Snapshot, but only for a whole collection without a timestamp, which reads counters. Every
+// document is added to the read set.
 func (g *Glance) Count(in int) (docs, bytes uint64, err error) {
 	if g.visit == nil || !g.glance || g.of.Ranges[in].Prefix != "" {
 		return 0, 0, ErrGlance
@@ -161,7 +177,7 @@ func (g *Glance) Count(in int) (docs, bytes uint64, err error) {
 	return docs, bytes, err
 }
 
-// Iterate is Snapshot's.
+// Iterate implements Snapshot.
 func (g *Glance) Iterate(in int, after string, reverse bool, fn func(d api.Document) (more bool)) error {
 	last := ""
 	from, to := &after, &last
@@ -182,7 +198,7 @@ func (g *Glance) Iterate(in int, after string, reverse bool, fn func(d api.Docum
 	})
 }
 
-// ByPartition is Snapshot's, but may mix the partitions: an optimistic read is not resumed.
+// ByPartition implements Snapshot, but may interleave the partitions, because an optimistic read is never resumed.
 func (g *Glance) ByPartition(in int, after, inside string, fn func(placement.PartitionID, *api.Document) bool) error {
 	return g.scanned(in, &after, new(string), func(admit func() bool) error {
 		visit := func(p placement.PartitionID, d *api.Document) bool { return admit() && fn(p, d) }
@@ -196,8 +212,9 @@ func (g *Glance) ByPartition(in int, after, inside string, fn func(placement.Par
 	})
 }
 
-// scanned runs a scan, which calls admit for each document, and then records the IDs from one to another in
-// every partition of the range. A transaction cannot name such ranges, so it scans one partition at most.
+// trackScan runs a scan, which calls admit for each document. It then adds the IDs from *from to *to, in every
+// partition of the range, to the read set. A transaction cannot express such ranges, so it may scan only one
+// partition.
 func (g *Glance) scanned(in int, from, to *string, scan func(admit func() bool) error) error {
 	r := &g.of.Ranges[in]
 	several, left := len(r.Partitions) > 1, MaxScanned
@@ -227,10 +244,10 @@ func (g *Glance) Unordered(int, string, string, func(*api.Document) bool) error 
 // UseScanCache reports false: an optimistic read is short.
 func (g *Glance) UseScanCache() (bool, error) { return false, nil }
 
-// InColumns says no: a first look reads no columns.
+// InColumns reports false: an optimistic read uses no columns.
 func (g *Glance) InColumns(int) (bool, error) { return false, nil }
 
-// Entries is Snapshot's.
+// Entries implements Snapshot. It adds the keys that it has passed to the read set.
 func (g *Glance) Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(IndexEntry) (more bool)) error {
 	if len(g.seen.spans) >= maxSeen {
 		return ErrGlance
@@ -248,7 +265,7 @@ func (g *Glance) Entries(in int, x *plan.Index, keys index.Range, reverse bool, 
 	return err
 }
 
-// SkipEntries is Snapshot's. The read depends on all of the keys.
+// SkipEntries implements Snapshot. It adds the whole key range to the read set.
 func (g *Glance) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (skip int, more bool)) error {
 	if len(g.seen.spans) >= maxSeen {
 		return ErrGlance
@@ -258,7 +275,7 @@ func (g *Glance) SkipEntries(in int, x *plan.Index, keys index.Range, fn func(In
 	return g.snapshot.SkipEntries(in, x, keys, fn)
 }
 
-// upTo are the keys that a search has passed which has ended at a key.
+// upTo returns the part of a range that a scan has covered if it stopped at the key last.
 func upTo(keys index.Range, last []byte, reverse bool) index.Range {
 	if reverse {
 		return index.Range{From: slices.Clone(last), To: keys.To}
@@ -266,14 +283,14 @@ func upTo(keys index.Range, last []byte, reverse bool) index.Range {
 	return index.Range{From: keys.From, To: index.After(last)}
 }
 
-// indexSpan are an index's entries between two keys, in any group.
+// indexSpan returns the span of an index's entries between two keys.
 func indexSpan(x placement.IndexID, from, to []byte) keySpan {
 	var room [keyHeader]byte
 	head := mvcc.AppendNumbered(room[:0], 0, mvcc.KindIndex, uint32(x))[groupBytes:]
 	return keySpan{string(head) + string(from), string(head) + string(to)}
 }
 
-// searched remembers that a part of an index was searched.
+// trackIndexScan adds a span of an index to the read set.
 func (g *Glance) searched(in int, span keySpan, x seenIndex) {
 	if mutant.On(mutant.LookRangesUnseen) {
 		return
@@ -285,14 +302,13 @@ func (g *Glance) searched(in int, span keySpan, x seenIndex) {
 	}
 }
 
-// Touching are the prepared transactions that are about to write something that was read, or
-// into an index where it would have been found. Ask before Unchanged: Apply lists what a
-// transaction has written before it removes what the transaction has prepared.
+// ConflictingIntents returns the prepared transactions that would change a document or an index range of the read
+// set. Call it before ValidateReadSet: Apply lists a transaction's written rows before it removes its intents.
 func (m *Machine) Touching(s *Seen) (out []Holder, err error) {
 	if m.locks.count.Load() == 0 || mutant.On(mutant.IntentsUnread) {
 		return nil, nil
 	}
-	var near []*held // they are never changed
+	var near []*held // immutable, so usable without the lock
 	m.locks.mu.RLock()
 	for _, h := range m.locks.table.prepared {
 		if mutant.On(mutant.LookStagedUnread) && len(h.rec.Participants) > 0 {
@@ -321,7 +337,7 @@ func (m *Machine) Touching(s *Seen) (out []Holder, err error) {
 	return out, nil
 }
 
-// touching compares what transactions have prepared with what was read.
+// intentChecker compares intents with a read set.
 type touching struct {
 	newestReader
 	seen *Seen
@@ -342,8 +358,8 @@ func (l *touching) any(h *held) (bool, error) {
 		if len(l.seen.indexes) == 0 || mutant.On(mutant.LookEntriesUnlisted) {
 			continue
 		}
-		// The entries of the version that it will write, and of the one that it replaces. If
-		// that was replaced already, the change is listed.
+		// Check the index entries of the new version and of the version that it replaces. If that one was replaced
+		// already, the list of written rows has the change.
 		next := func(x *groupIndex) *index.Range {
 			return x.PendingKeys(&l.keys, n.ID, n.Body, pendingTimes(n, h.rec.At))
 		}
@@ -362,12 +378,12 @@ func (l *touching) any(h *held) (bool, error) {
 	return false, nil
 }
 
-// entries says whether a version has an entry where an index was searched. derive fills l.keys as PendingKeys does.
+// entries reports whether a version has an entry in a scanned index range. derive fills l.keys as PendingKeys does.
 func (l *touching) entries(p placement.PartitionID, id string, derive func(*groupIndex) *index.Range) bool {
 	for _, s := range l.seen.indexes {
 		x := l.set.find(s.id)
 		if x == nil {
-			return true // Unchanged refuses it
+			return true // ValidateReadSet will fail
 		}
 		open := derive(x)
 		if l.keys.Traits&^s.traits != 0 || open != nil && l.seen.overlaps(s.id, open) {
@@ -382,15 +398,15 @@ func (l *touching) entries(p placement.PartitionID, id string, derive func(*grou
 	return false
 }
 
-// Unchanged says whether everything that was read is as it was, as far as entries are applied
-// here. It says no also if it does not know.
+// ValidateReadSet reports whether the read set is unchanged in this replica's applied state. It also reports false if
+// it cannot tell.
 func (m *Machine) Unchanged(s *Seen) (bool, error) {
 	if err := m.readable(s.Collection); err != nil {
 		return false, err
 	}
 	set := m.view.Load().indexes.Get(s.Collection)
 	for _, x := range s.indexes {
-		// An index that is here now has had all entries since it was searched.
+		// An index that still exists has been complete since it was scanned.
 		now := set.find(x.id)
 		if now == nil || !now.built || now.traits != x.traits && !mutant.On(mutant.LookTraitsUnread) {
 			return false, nil
@@ -400,11 +416,11 @@ func (m *Machine) Unchanged(s *Seen) (bool, error) {
 	return known && !changed, nil
 }
 
-// Watch has a snapshot remember what it reads.
+// TrackReads wraps a snapshot of this package so that it records its read set.
 func Watch(s Snapshot) *Glance { return &Glance{snapshot: *s.(*snapshot)} }
 
-// Dependence is what was read as a transaction's commit names it: documents by their IDs, and parts
-// of indexes. ok is false if it was something else.
+// Dependencies converts the read set into the form that a transaction's commit uses: document IDs and index ranges.
+// ok is false if it contains anything else.
 func (s *Seen) Dependence() (ids []string, searches []txn.Range, ok bool) {
 	for i := range s.spans {
 		p := &s.spans[i]
@@ -430,7 +446,7 @@ func (s *Seen) Dependence() (ids []string, searches []txn.Range, ok bool) {
 	return ids, searches, true
 }
 
-// Append appends what was seen, for a leader on another node:
+// Append encodes the read set, for a leader on another node:
 //
 //	since, collection | spans uvarint, (start, end) … | indexes uvarint, (id uvarint, traits u8) …
 func (s *Seen) Append(dst []byte) []byte {
@@ -446,7 +462,7 @@ func (s *Seen) Append(dst []byte) []byte {
 	return dst
 }
 
-// ReadSeen reads what Append has written. It shares r's memory.
+// DecodeReadSet reads what ReadSet.Append has written. The result aliases r's buffer.
 func ReadSeen(r *field.Reader) (s Seen) {
 	s.Since, s.Collection = r.Uvarint(), placement.CollectionID(r.Uvarint32())
 	s.spans = make([]keySpan, r.Count(2, math.MaxInt32))

@@ -17,40 +17,53 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// digestsKept is how many entries back a replica remembers its digest. It must
-// cover the entries between a leader's reading its digest and the command with
-// it being applied, and what a follower applies in one go.
+// digestsKept is the number of recent entries for which a replica keeps its digest. It must cover the entries between
+// the leader reading its digest and the Digest command being applied, plus what a follower applies in one call.
 const digestsKept = 2048
 
-// Options of a machine.
+// Options configure a Machine.
 type Options struct {
 	Group  placement.GroupID
 	Engine *mvcc.Engine
-	Logger hclog.Logger // nil is silent
+	Logger hclog.Logger // nil disables logging
 
-	// OnMark is called from Apply for each Mark, when the entry's effects are
-	// readable and before anything after it is applied. It must not block.
-	// pin keeps the state as it is for a Survey, which must be closed; it is of
-	// no use once OnMark has returned. Nil passes marks over.
+	// OnMark is called by Apply for each Mark, after the entry's effects are readable and before the next entry is
+	// applied. It must not block. pin captures the current state as a ConsistencyCheck, which must be closed. pin is
+	// valid only until OnMark returns. If OnMark is nil, marks are ignored.
 	OnMark func(index uint64, k Mark, pin func() (*Survey, error))
-	// TailEntries is how many entries leave what they changed beside documents
-	// in rows of their own before it is sealed, 1024 at most; zero means that.
-	// It decides what is stored: all replicas must have the same. It is there
-	// for tests, which cannot wait for so many.
+	// CheckpointInterval is the maximum number of log indexes between two checkpoints, from 1 to 1024. Zero means
+	// 1024. It determines which rows are stored, so all replicas must use the same value. Only tests lower it.
 	TailEntries int
-	// Locate tells where a document belongs, for surveys; false if the
-	// collection is not known here (yet). Nil knows none.
+	// Locate returns the partition in which a document belongs, for consistency checks. known is false if this node
+	// does not know the collection yet. If Locate is nil, the placement of documents is not checked.
 	Locate func(c placement.CollectionID, id string) (p placement.PartitionID, known bool)
 }
 
-// Machine is one replica's state of one shard group.
+// Machine is one replica's state machine for one shard group.
 //
-// Apply, Install and Flush come from above, one at a time (Flush may overlap
-// with the others). Reads come from any goroutine and see what is applied.
+// All replicas must derive identical state from the log, while readers on other goroutines use that state without
+// waiting for Apply. The state consists of rows in the storage engine and of in-memory structures that mirror them.
+// The two cannot change atomically, so Apply changes them in a fixed order:
+//  1. It runs the commands against a private overlay (applier), and collects the changed rows in one batch.
+//  2. It commits the batch, which includes each entry's metadata. The rows are now readable.
+//  3. It adds the keys to the list of written rows, and then updates or invalidates the caches.
+//  4. It publishes the scalar state, the counts and the view.
+//  5. It publishes the changes of the lock table, and then the stored results.
+//  6. It publishes the applied index.
 //
-// Invariants: applied never moves back but by Install of a newer snapshot, and
-// is published after the effect is readable. clock <= ceiling. The rows of
-// memory are those in the engine, as of applied.
+// Readers check the applied index and the locks before they read rows. So a reader that has seen an applied index
+// sees all effects up to it. A reader that finds no lock on a document finds the versions that the last lock holder
+// has written.
+//
+// Invariants:
+//   - The replicated state depends only on the log. Caches may differ between replicas, but never change a result.
+//   - The applied index never decreases.
+//   - clock <= ceiling.
+//   - Between batches, the in-memory state equals what load would read from the engine.
+//   - After an error, Apply fails permanently. Skipping an entry would make this replica diverge.
+//
+// The caller must serialize Apply and Install. Flush may overlap with both. Reads are safe from any goroutine. A
+// Machine starts no goroutines.
 type Machine struct {
 	group  placement.GroupID
 	engine *mvcc.Engine
@@ -58,21 +71,20 @@ type Machine struct {
 	onMark func(uint64, Mark, func() (*Survey, error))
 	locate func(placement.CollectionID, string) (placement.PartitionID, bool)
 
-	tailEntries uint64 // see Options.TailEntries
+	tailEntries uint64 // see Options.CheckpointInterval
 
 	applied atomic.Uint64
 	clock   atomic.Uint64
 	ceiling atomic.Uint64
 	latest  atomic.Uint64
 	view    atomic.Pointer[view]
-	// sealedUpTo is at least the time of every change that this group has sealed. It rises before the rows are
-	// readable.
+	// checkpointedUpTo is at or above the timestamp of every change that this group has checkpointed. It is raised
+	// before the rows become readable.
 	sealedUpTo atomic.Uint64
 
-	// swap is held for writing while Install replaces the rows. The engine does
-	// that in one durable step, but a reader that is made in its middle finds
-	// neither the old rows nor the new ones. Apply holds it while it changes rows
-	// and view together.
+	// swap is held for writing while Install replaces the rows. The engine does that in one durable step, but a
+	// reader that is opened during the step finds neither the old rows nor the new ones. Apply also holds it while it
+	// changes the rows and the view together.
 	swap sync.RWMutex
 
 	mu     sync.RWMutex
@@ -82,58 +94,56 @@ type Machine struct {
 	sums   countSums           // guarded by mu; of counts
 	halted error               // why Apply failed; guarded by mu
 
-	// locks are those of prepared transactions, as readers see them: changed
-	// after the rows are.
+	// locks is the readers' copy of the lock table. It is updated after the rows.
 	locks lockBoard
 
-	// shown is how much of the tail readers see.
+	// published is the part of the entry metadata that readers may use.
 	shown shownTail
 
-	// newest are documents that were written lately, for readers: changed after
-	// the rows are, and before locks is.
+	// newest caches the newest versions of recently used documents. It is updated after the rows and before locks.
 	newest *mvcc.Newest
 
-	columnLife atomic.Uint64 // of the columns that are of this state (columns.go)
+	columnLife atomic.Uint64 // identifies the cached columns of this state (columns.go)
 	residents  residents
 
-	// written are the rows that were written lately: listed after the rows are readable,
-	// and before locks is changed.
+	// written lists the recently written rows. It is updated after the rows are readable and before locks.
 	written writtenRows
 	gaps    gapSet
 	ids     idCache
 	images  scanCache
 	skips   skipCache
 
-	// changed wakes who waits for changes: told after the rows are readable.
+	// changed wakes the readers that wait for changes. It is updated after the rows are readable.
 	changed changed
 
-	// ripe is before which horizon nothing can be garbage, so that a sweep
-	// need not look. It is of this replica alone; what is missing is 0.
+	// garbageAt is the lowest horizon at which a collection can have garbage in a partition. A sweep skips the
+	// collection until then. It is local to this replica, and a missing key means 0.
 	ripe map[countKey]hlc.Timestamp // guarded by mu
-	// entriesRipe is the same of index entries, by their index.
+	// entryGarbageAt is the same for the entries of each index.
 	entriesRipe map[placement.IndexID]hlc.Timestamp // guarded by mu
-	// entriesLate is the earliest time of a version that came late, by its index: since the last sweep of
-	// that began, which need not have seen it.
+	// entriesLate has, for each index, the earliest timestamp of a version that was written below the clock since the
+	// last sweep of that index began. The sweep may have missed such a version.
 	entriesLate map[placement.IndexID]hlc.Timestamp // guarded by mu
 
-	// stats are for planning queries, and of this replica alone.
+	// stats are this replica's planner statistics.
 	stats   statistics
 	highest highestKeys // guarded by applyMu
 
-	// totals are for scoring searches, and of this replica alone.
+	// totals are this replica's term statistics for scoring searches.
 	totals totals
 
-	// departing has the *Departure of each partition that leaves. Apply tells them what it changes.
+	// exports maps each partition that is being moved away to its *PartitionExport. Apply reports every batch to
+	// them.
 	departing sync.Map
 
-	// applyMu is held by Apply and Install, and guards what only they use.
+	// applyMu is held by Apply and Install. It guards the fields below, which only they use.
 	applyMu  sync.Mutex
 	digests  digestRing
 	requests recentRequests
 	heads    recentHeads
 	tail     tail
-	held     lockTable           // as Apply has it; locks repeats it
-	gone     map[countKey]uint64 // largest versions of the documents of which nothing is left
+	held     lockTable           // Apply's lock table; locks is a copy of it
+	gone     map[countKey]uint64 // see applier.collectedVersion
 	decoder  entryDecoder
 	scratch  scratch
 
@@ -141,7 +151,7 @@ type Machine struct {
 	checks    buildChecks
 }
 
-// Open opens a group's state where it was left, or empty.
+// Open loads a group's state from the engine. The state of a new group is empty.
 func Open(o Options) (*Machine, error) {
 	switch {
 	case o.Engine == nil:
@@ -165,11 +175,11 @@ func Open(o Options) (*Machine, error) {
 	return m, nil
 }
 
-// load takes memory from the rows and publishes it.
+// load rebuilds the in-memory state from the rows, and publishes it.
 func (m *Machine) load() error {
 	for d := range m.departures {
 		d.Close()
-		d.broken.Store(true) // what has changed was not noted
+		d.broken.Store(true) // the export has missed these changes
 	}
 	mem, err := loadMemory(m.engine, m.group)
 	if err != nil {
@@ -215,7 +225,7 @@ func (m *Machine) load() error {
 	return nil
 }
 
-// publish is the last step of every change.
+// publish makes the scalar state visible to readers. It is the last step of every change.
 func (m *Machine) publish(meta *meta) {
 	m.clock.Store(uint64(meta.clock))
 	m.ceiling.Store(uint64(meta.ceiling))
@@ -223,35 +233,34 @@ func (m *Machine) publish(meta *meta) {
 	m.applied.Store(meta.applied)
 }
 
-// Group is the machine's group.
+// Group returns the ID of the shard group.
 func (m *Machine) Group() placement.GroupID { return m.group }
 
-// Engine is the engine that the machine's rows are in.
+// Engine returns the storage engine that holds the group's rows.
 func (m *Machine) Engine() *mvcc.Engine { return m.engine }
 
-// Applied is the index of the last applied entry. Its effect is readable.
+// Applied returns the index of the last applied entry. Its effects are readable.
 func (m *Machine) Applied() uint64 { return m.applied.Load() }
 
-// Clock is the largest timestamp of an effect.
+// Clock returns the group clock, which is at or above the timestamp of every effect.
 func (m *Machine) Clock() hlc.Timestamp { return hlc.Timestamp(m.clock.Load()) }
 
-// Latest is the larger of Clock and the horizon of request IDs. Whoever makes
-// request IDs by a clock that is behind it is refused as expired: nodes move
-// their clocks up to it.
+// Latest returns the larger of Clock and the request horizon. Nodes advance their clocks to it, because request IDs
+// from a clock below the horizon are rejected as expired.
 func (m *Machine) Latest() hlc.Timestamp { return hlc.Timestamp(m.latest.Load()) }
 
-// Ceiling is the timestamp above which none was used or promised.
+// Ceiling returns the upper bound of all timestamps that were assigned or closed.
 func (m *Machine) Ceiling() hlc.Timestamp { return hlc.Timestamp(m.ceiling.Load()) }
 
-// Err is why the machine halted, or nil.
+// Err returns the error that halted the state machine, or nil.
 func (m *Machine) Err() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.halted
 }
 
-// Flush makes what is applied durable, and answers up to which index that is.
-// The engine is shared: concurrent flushes of several groups are one.
+// Flush makes the applied state durable, and returns an applied index that is on disk. All groups share the engine,
+// so concurrent flushes are combined.
 func (m *Machine) Flush() (appliedOnDisk uint64, err error) {
 	applied := m.Applied()
 	if err := m.engine.Flush(); err != nil {
@@ -260,22 +269,22 @@ func (m *Machine) Flush() (appliedOnDisk uint64, err error) {
 	return applied, nil
 }
 
-// reader reads the rows as they are.
+// reader opens a reader of the current rows.
 func (m *Machine) reader() (*mvcc.Reader, error) {
 	m.swap.RLock()
 	defer m.swap.RUnlock()
 	return m.engine.NewReader(m.group, false)
 }
 
-// Owned is the epoch of the last Own, and the partitions in order. The slice
-// is shared: it is not to be changed.
+// Owned returns the epoch of the last Own or MoveActivate, and the owned partitions in order. The caller must not
+// modify the slice.
 func (m *Machine) Owned() (placement.Epoch, []placement.PartitionID) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.meta.epoch, m.view.Load().partitions
 }
 
-// Level is the cluster level that is in force in the group.
+// Level returns the group's cluster level.
 func (m *Machine) Level() placement.Level { return m.view.Load().level }
 
 func (m *Machine) check(p placement.PartitionID, epoch placement.Epoch) *Error {
@@ -288,8 +297,7 @@ func (m *Machine) check(p placement.PartitionID, epoch placement.Epoch) *Error {
 	return &Error{Code: api.CodeStaleEpoch, Epoch: m.meta.epoch, Detail: v.why(m.group, p, epoch)}
 }
 
-// Horizons are the replicated horizons: of request IDs, and of collections'
-// histories, ordered by collection.
+// Horizons returns the request horizon, and the history horizons ordered by collection.
 func (m *Machine) Horizons() (requests hlc.Timestamp, history []HistoryHorizon) {
 	m.mu.RLock()
 	requests = m.meta.requests
@@ -300,22 +308,22 @@ func (m *Machine) Horizons() (requests hlc.Timestamp, history []HistoryHorizon) 
 	return requests, history
 }
 
-// Youngest is the largest time of a request ID that was ever recorded.
+// NewestRequestTime returns the largest time of any request ID that the group has recorded.
 func (m *Machine) Youngest() uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.meta.youngest
 }
 
-// DigestCommand carries this replica's digest at its applied index, for the
-// others to compare with.
+// DigestCommand returns a command with this replica's digest at its applied index. The other replicas compare their
+// own digests with it.
 func (m *Machine) DigestCommand() Command {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return Command{Digest: &Digest{At: m.meta.applied, Value: m.meta.digest}}
 }
 
-// Stats are a replica's numbers at one applied index.
+// Stats are a replica's statistics at one applied index.
 type Stats struct {
 	Applied     uint64
 	Clock       hlc.Timestamp
@@ -326,10 +334,10 @@ type Stats struct {
 	Documents   uint64
 	Bytes       uint64            // of live documents: IDs and bodies
 	Rows        uint64            // versions of all documents and unique entries, tombstones included
-	Collections []CollectionStats // in order of their IDs; those of unique entries too
+	Collections []CollectionStats // ordered by ID; includes those of unique index entries
 }
 
-// CollectionStats are one collection's part.
+// CollectionStats are the counts of one collection.
 type CollectionStats struct {
 	Collection placement.CollectionID
 	Documents  uint64
@@ -357,7 +365,7 @@ func (m *Machine) totalsLocked() Stats {
 	return s
 }
 
-// Stats reads no rows.
+// Stats returns the replica's statistics from memory.
 func (m *Machine) Stats() Stats {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -380,8 +388,8 @@ func (m *Machine) Stats() Stats {
 	return s
 }
 
-// Leave has the machine own no partition any more. Its rows are about to be removed, and somebody may
-// still read it: that they are gone must not look like documents that never were.
+// Leave gives up all partitions in memory, before the group's rows are removed from this node. A read that is still
+// in progress then fails, instead of reporting the removed documents as missing.
 func (m *Machine) Leave() {
 	m.ids.reset(hlc.Max)
 	m.images.reset()
@@ -393,7 +401,7 @@ func (m *Machine) Leave() {
 	m.view.Store(v)
 }
 
-// halt makes an error of Apply final.
+// halt records the first error of Apply or Install, after which both fail permanently.
 func (m *Machine) halt(err error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -404,7 +412,7 @@ func (m *Machine) halt(err error) error {
 	return err
 }
 
-// digestRing remembers the digests of the last entries.
+// digestRing holds the digests of the latest entries.
 type digestRing struct {
 	at    [digestsKept]uint64
 	value [digestsKept]uint64

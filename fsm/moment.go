@@ -10,31 +10,28 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Moment says how far the group's log had come when the group had run for so
-// long. What is to be forgotten after a time was there at a moment that is so
-// much older; timestamps cannot tell, for the wall clocks that they come from
-// may have jumped.
+// TimeMarker relates the group's elapsed running time to its clock. The leader uses markers to measure age: whatever
+// existed at a marker is at least as old as that marker. Timestamps cannot measure age, because the wall clocks that
+// they come from may jump.
 type Moment struct {
-	// Elapsed is how long the group has run, as its leaders have counted by their
-	// monotonic clocks. Time that they cannot have measured is missing: a moment is
-	// at least as old as the difference says.
+	// Elapsed is the group's running time, measured by the monotonic clocks of its leaders. It omits time that no
+	// leader could measure, so the difference between two markers is a lower bound.
 	Elapsed time.Duration
-	// Clock is a timestamp: whatever was ever superseded at or below it had been
-	// by then.
+	// Clock is a timestamp such that every version with a successor at or below it was already superseded at the
+	// marker.
 	Clock hlc.Timestamp
-	// Youngest is the largest time of a request ID that was recorded by then.
+	// NewestRequest is the largest time of a request ID that was recorded at the marker.
 	Youngest uint64
 }
 
-// momentShare is how exact moments are kept: the gap between two is at most this
-// share of the newer one's age, or as long as the leader left it.
+// markerPrecision determines how densely markers are kept. The gap between two is at most 1/markerPrecision of the
+// newer one's age, unless the leader has left a larger gap.
 const momentShare = 16
 
-// maxMoments is more than momentShare leaves of a hundred years, four a second.
+// maxTimeMarkers is more than what markerPrecision retains of four markers per second over a hundred years.
 const maxMoments = 1024
 
-// addMoment appends a moment and drops those that are not needed any more. It
-// does not change list.
+// addTimeMarker returns list with a new marker, and without those that are no longer needed. It does not modify list.
 func addMoment(list []Moment, m Moment) []Moment {
 	if n := len(list); n > 0 && m.Elapsed <= list[n-1].Elapsed {
 		return list
@@ -59,16 +56,14 @@ func (a *applier) moment(m *Moment) error {
 	return a.set(a.key, a.row)
 }
 
-// Moments are the group's, oldest first. The slice is shared: it is not to be
-// changed.
+// TimeMarkers returns the group's markers, oldest first. The caller must not modify the slice.
 func (m *Machine) Moments() []Moment { return m.view.Load().moments }
 
-// Reached is what a moment would say now, but for Elapsed. Whoever calls it
-// measures that later, so that the moment is not taken to be older than it is.
+// CurrentTimeMarker returns a marker for the current state, without Elapsed. The caller must measure Elapsed
+// afterwards, so that the marker's age is not overestimated.
 func (m *Machine) Reached() Moment {
-	// The clock first: what is prepared below it is among the holders, or was
-	// resolved. What a holder will write has a timestamp above that of its
-	// prepare, and may be below the clock.
+	// Read the clock first: a transaction that prepared below it is then among the holders, or resolved. A holder
+	// commits at or above its prepare timestamp, which may be below the clock.
 	now := Moment{Clock: m.Clock(), Youngest: m.Youngest()}
 	for _, h := range m.Holders() {
 		now.Clock = min(now.Clock, h.At-1)
@@ -76,9 +71,9 @@ func (m *Machine) Reached() Moment {
 	return now
 }
 
-// The row of moments:
+// The row of time markers:
 //
-//	| format u8 = 1 | elapsed milliseconds, clock, youngest u64 | ...
+//	| format u8 = 1 | elapsed milliseconds, clock, newest request u64 | ...
 const momentBytes = 3 * 8
 
 func appendMoments(dst []byte, list []Moment) []byte {

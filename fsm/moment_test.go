@@ -8,7 +8,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Moments stay few, and near whatever age is asked for.
+// Time markers stay few, and there is one close to any age.
 func TestMomentsAreThinned(t *testing.T) {
 	const step = 10 * time.Minute
 	var list []Moment

@@ -13,19 +13,36 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Move is one step of a partition's way from one shard group, the source, to another one,
-// the target. Exactly one of the pointers is set. placement.Move has the order of the steps,
-// and says who takes them.
+// Move is one step of moving a partition from one shard group, the source, to another, the target. Exactly one of the
+// pointers is set. placement.Move defines the order of the steps and who drives them.
 //
-//	target   MoveBegin ─ MoveRows … ──────────── MoveRows, MoveFinish ─ MoveActivate: it owns the partition
-//	source                          MoveFence ───────────────────────── MoveDiscard …: its rows are gone
+// The partition must stay writable while its rows are copied, but the two groups have separate logs, and must never
+// both own it.
 //
-// A move that comes to nothing ends with MoveUnfence at the source and MoveDiscard at the
-// target. Each step may come twice, and late: the group remembers the largest number of a
-// move for each partition.
+//	target  MoveBegin ─ MoveRows … ──────────── MoveRows, MoveFinish ─ MoveActivate: it owns the partition
+//	source                          MoveFence ───────────────────────── MoveDiscard …: its rows are deleted
+//
+// The steps:
+//  1. MoveBegin starts the import. The source's leader sends all rows, and then those that have changed meanwhile
+//     (PartitionExport). The target stores them with MoveRows, and derives their index entries.
+//  2. MoveFence ends the source's ownership. It is a checkpoint, so the partition's whole state, including stored
+//     results and prepared transactions, is then in its rows. The last changes are sent.
+//  3. MoveFinish verifies the checksum of the rows. It raises the target's clock and horizons to those of the source,
+//     and copies the leases.
+//  4. The placement group commits the move. MoveActivate makes the target the owner, and loads the partition's counts
+//     and locks. MoveDiscard deletes the source's rows in bounded steps.
+//
+// An aborted move ends with MoveUnfence at the source and MoveDiscard at the target.
+//
+// Invariants:
+//   - At most one group owns the partition. Between the fence and the activation, both reject its requests with
+//     api.CodeStaleEpoch.
+//   - The target assigns timestamps above every one that the source has assigned or closed.
+//   - Every step may be repeated or delayed. Each group stores the highest move number of each partition, and the
+//     steps of older moves have no effect.
 type Move struct {
 	Partition placement.PartitionID
-	Number    uint64 // placement.Move's
+	Number    uint64 // of the placement.Move
 
 	Begin    *MoveBegin
 	Rows     *MoveRows
@@ -36,60 +53,58 @@ type Move struct {
 	Discard  *MoveDiscard
 }
 
-// MoveBegin begins an import. Its rows lie where they belong, and nobody reads them.
+// MoveBegin starts an import. The imported rows are stored under their final keys, but are not served yet.
 type MoveBegin struct{ From placement.GroupID }
 
-// MoveRows brings rows (Departure). It is done only if Seq follows the last one's. It comes
-// before the other commands of its log entry, and there is one in an entry.
+// MoveRows stores rows from a PartitionExport, if Seq is the next sequence number. It runs before the other commands
+// of its log entry. An entry can import only one MoveRows.
 type MoveRows struct {
-	Seq  uint64 // from 1 on
+	Seq  uint64 // starts at 1
 	Rows []byte
 }
 
-// MoveFence ends the source's ownership: from here on it neither reads nor writes the
-// partition. The rows stay, and everything that belongs to the partition is in them.
+// MoveFence ends the source's ownership, so that it no longer reads or writes the partition. The rows stay, and
+// contain the partition's whole state.
 type MoveFence struct{ To placement.GroupID }
 
-// MoveFinish says what the source has sent, and what has to be true of the target so that
-// it can go on with it.
+// MoveFinish completes an import. It states what the source has sent, and the state that the target must adopt.
 type MoveFinish struct {
-	Seq, Sum uint64 // of the last MoveRows, and MoveSum of all
+	Seq, Sum uint64 // Seq of the last MoveRows, and the MoveSum of all
 	State    MoveState
 }
 
-// MoveState is what a partition needs of the group that has it.
+// MoveState is the group-level state on which a partition depends.
 type MoveState struct {
 	Level    placement.Level
-	Clock    hlc.Timestamp // nothing younger was written or promised
-	Requests hlc.Timestamp // the horizon of request IDs
+	Clock    hlc.Timestamp // no later timestamp was assigned or closed
+	Requests hlc.Timestamp // the request horizon
 	Youngest uint64        // largest time of a request ID
-	Ordered  hlc.Timestamp // later changes are noted in order
+	Ordered  hlc.Timestamp // the change log is complete after this timestamp
 	History  []HistoryHorizon
 	Indexes  []MoveIndexes
-	Leases   []Lease          // on histories, that have not ended
-	Kept     []HistoryHorizon // dropped collections of which something is kept, and since when
+	Leases   []Lease          // live history leases
+	Kept     []HistoryHorizon // retained dropped collections, with the timestamps of their drops
 }
 
-// MoveIndexes is the last change of a collection's indexes that a group has heard of.
+// MoveIndexes is the number of the last index change of a collection that a group has applied.
 type MoveIndexes struct {
 	Collection placement.CollectionID
 	At         uint64
 }
 
-// MoveActivate gives the partition to the target: placement has committed the move.
+// MoveActivate makes the target the owner, after the placement group has committed the move.
 type MoveActivate struct{ Epoch placement.Epoch }
 
-// MoveUnfence gives it back to the source: placement has aborted the move.
+// MoveUnfence makes the source the owner again, after the placement group has aborted the move.
 type MoveUnfence struct{}
 
-// MoveDiscard removes the next rows of a partition that the group has given away (Left), or
-// was to get.
+// MoveDiscard deletes the next rows of a partition that has moved away (Left), or whose import was aborted.
 type MoveDiscard struct {
 	Left             bool
-	Documents, Bytes uint32 // end the step
+	Documents, Bytes uint32 // limits of the step
 }
 
-// MoveSum is the sum of some MoveRows and the next one.
+// MoveSum extends the checksum of the preceding MoveRows commands with the rows of the next one.
 func MoveSum(sum uint64, rows []byte) uint64 {
 	var d xxhash.Digest
 	d.Reset()
@@ -100,8 +115,7 @@ func MoveSum(sum uint64, rows []byte) uint64 {
 	return d.Sum64()
 }
 
-// maxMoveRows bounds the rows of one command: a row has at most what the entry had that
-// wrote it.
+// maxMoveRows limits the rows of one command. No row is larger than the log entry that wrote it.
 const maxMoveRows = api.MaxFrameBytes
 
 func (m *Move) kind() commandKind {
@@ -123,8 +137,8 @@ func (m *Move) kind() commandKind {
 	}
 }
 
-// alone says that the step looks at the rows as the log entry before it has left them. m may
-// be nil.
+// alone reports whether the step reads the rows as of the end of the preceding log entry, so that its entry needs its
+// own batch. m may be nil.
 func (m *Move) alone() bool {
 	return m != nil && (m.Rows != nil || m.Activate != nil || m.Unfence != nil || m.Discard != nil)
 }
@@ -276,7 +290,7 @@ func (d *entryDecoder) moveState() MoveState {
 	return s
 }
 
-// moveRow is a change of one row, as MoveRows has them:
+// moveRow is one row change in MoveRows:
 //
 //	| op u8 | length uvarint, key without the group | set: length uvarint, value; range: length uvarint, end |
 type moveRow struct {
@@ -292,7 +306,7 @@ func (r *moveRow) append(dst []byte) []byte {
 	return dst
 }
 
-// eachMoveRow reads them. They are parts of b.
+// eachMoveRow decodes the row changes in b. They alias b.
 func eachMoveRow(b []byte, fn func(*moveRow) error) error {
 	r := field.Reader{B: b}
 	for len(r.B) > 0 && r.Err() == nil {

@@ -23,8 +23,8 @@ type mover struct {
 	works  [2]*workload
 	owners [workPartitions]int
 	number uint64
-	told   map[api.RequestID]string // what requests were answered first
-	again  int                      // answers that were given again by another group than at first
+	told   map[api.RequestID]string // the first result of each request
+	again  int                      // results that another group than the first has repeated
 	first  map[api.RequestID]int
 }
 
@@ -61,7 +61,7 @@ func (m *mover) entry(i int, e Entry) []Result {
 	return results
 }
 
-// answered compares the answer to a request with what it was answered before.
+// answered compares the result of a request with its earlier result.
 func (m *mover) answered(i int, w *api.WriteItem, r *Result) {
 	if e := r.Wire.Error; e != nil {
 		switch e.Code {
@@ -268,8 +268,8 @@ func (m *mover) move(p placement.PartitionID, abort int) bool {
 	return true
 }
 
-// TestMoves moves partitions to and fro while they are written to: nothing is lost, memory is
-// what is stored, and requests keep their answers.
+// TestMoves moves partitions back and forth under writes. Nothing is lost, the in-memory state matches the rows, and
+// requests keep their results.
 func TestMoves(t *testing.T) {
 	moved, again := 0, 0
 	seeds, enough := 48, 120
@@ -543,8 +543,8 @@ func TestShiftSurvives(t *testing.T) {
 	}
 }
 
-// TestDiscardManyVersions removes a document that was toggled often: each row of its index goes once,
-// and no step is larger than it was asked to be.
+// TestDiscardManyVersions removes a document that was toggled often. Each row of its index is deleted once, and no
+// step exceeds its limit.
 func TestDiscardManyVersions(t *testing.T) {
 	h := newHistorian(t)
 	h.raise()

@@ -17,30 +17,30 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// MovePhase is where a partition is on its way, as one of the two groups has it.
+// MovePhase is the phase of a partition's move in one of the two groups.
 type MovePhase uint8
 
-// The numbers are on disk.
+// The values are stored on disk.
 const (
-	MoveOver      MovePhase = 0 // nothing is under way: only the number of the last move is left
-	MoveImporting MovePhase = 1 // rows arrive; nobody reads them
-	MoveArrived   MovePhase = 2 // everything is here
-	MoveFenced    MovePhase = 3 // the group does not own the partition any more, and has its rows
+	MoveOver      MovePhase = 0 // no move is in progress; only the last move's number is kept
+	MoveImporting MovePhase = 1 // rows are arriving, and are not served
+	MoveArrived   MovePhase = 2 // the import is complete
+	MoveFenced    MovePhase = 3 // the group no longer owns the partition, but has its rows
 	MoveRemoving  MovePhase = 4 // the rows are being removed
 )
 
-// partitionMove is what a group remembers of a partition's last move. Its row:
+// partitionMove is a group's record of a partition's last move. Its row:
 //
-//	| format u8 = 1 | phase, number, group, since, seq, sum, at u64 | from level 3 on: shifted u64 |
+//	| format u8 = 1 | phase, number, group, since, seq, sum, at u64 | from level 3 on: ownershipChanged u64 |
 type partitionMove struct {
 	phase  MovePhase
 	number uint64
-	group  placement.GroupID // the other one; after the end, who has the partition, if it went away
-	since  placement.Epoch   // MoveFenced: since when the group owned it
+	group  placement.GroupID // the other group; after the move, the new owner if the partition left
+	since  placement.Epoch   // MoveFenced: the epoch from which the group owned it
 	seq    uint64            // of the last MoveRows
 	sum    uint64
-	at     hlc.Timestamp // time of the newest version that has arrived; later, the group clock when the partition came or went
-	// shifted is the group clock when the partition last came or went, also while it arrives again.
+	at     hlc.Timestamp // the newest imported version; later, the group clock at the change of ownership
+	// ownershipChanged is the group clock when the partition last arrived or left. It is kept during a new import.
 	shifted hlc.Timestamp
 }
 
@@ -70,15 +70,15 @@ func (s *partitionMove) decode(row []byte) error {
 	return err
 }
 
-// shift notes when the partition came or went.
+// noteOwnershipChange advances ownershipChanged to at, except during an import.
 func (s *partitionMove) shift() {
 	if s.phase != MoveImporting && s.phase != MoveArrived {
 		s.shifted = max(s.shifted, s.at)
 	}
 }
 
-// move carries out a step. A refusal changes nothing: CodeUnavailable says that the step may
-// be done later, CodeStaleEpoch that it never will.
+// move runs one step. A rejected step changes nothing. CodeUnavailable means that it may succeed later, and
+// CodeStaleEpoch that it never will.
 func (a *applier) move(at hlc.Timestamp, m *Move, r *Result) error {
 	code, detail, err := api.CodeOK, "", error(nil)
 	if a.level() < placement.Level2 {
@@ -108,7 +108,7 @@ func (a *applier) move(at hlc.Timestamp, m *Move, r *Result) error {
 
 const overDetail = "that move of the partition is over"
 
-// empty says that the group has no partition, and none has arrived.
+// empty reports whether the group owns no partition, and has none that is fenced or fully imported.
 func (v *view) empty() bool {
 	for _, s := range v.moves {
 		if s.phase == MoveArrived || s.phase == MoveFenced {
@@ -118,8 +118,8 @@ func (v *view) empty() bool {
 	return len(v.partitions) == 0
 }
 
-// resident are the partitions whose rows are here to stay, perhaps: those that the group owns, and
-// those that arrive or are fenced. They are in order.
+// resident returns, in order, the partitions whose rows may stay in this group: those that it owns, imports or has
+// fenced.
 func (v *view) resident() []placement.PartitionID {
 	all := v.partitions
 	for p, s := range v.moves {
@@ -133,13 +133,13 @@ func (v *view) resident() []placement.PartitionID {
 	return all
 }
 
-// keepMove has the view know a partition's last move.
+// keepMove records a partition's last move in the view.
 func (v *view) keepMove(p placement.PartitionID, s partitionMove) {
 	v.moves[p] = s
 	v.shifted = max(v.shifted, s.shifted)
 }
 
-// setMove remembers how far a move is.
+// setMove stores the state of a partition's move.
 func (a *applier) setMove(p placement.PartitionID, s partitionMove) error {
 	if s.shifted = 0; a.level() >= placement.Level3 {
 		s.shifted = a.view.moves[p].shifted
@@ -154,7 +154,7 @@ func (a *applier) setMove(p placement.PartitionID, s partitionMove) error {
 func (a *applier) moveBegin(m *Move) (api.Code, string, error) {
 	s := a.view.moves[m.Partition]
 	switch {
-	case a.meta.epoch == 0: // its first ownership could still take the partition for its own
+	case a.meta.epoch == 0: // the group's first Own could still claim the partition
 		return api.CodeUnavailable, "the group has not begun yet", nil
 	case a.owns(m.Partition):
 		return api.CodeStaleEpoch, "the group owns the partition already", nil
@@ -168,14 +168,14 @@ func (a *applier) moveBegin(m *Move) (api.Code, string, error) {
 	return api.CodeOK, "", a.setMove(m.Partition, partitionMove{phase: MoveImporting, number: m.Number, group: m.Begin.From})
 }
 
-// moveRows stores rows. The state that it looks at is the one before the entry.
+// moveRows runs a MoveRows. It reads the state before the entry.
 func (a *applier) moveRows(m *Move, r *Result) error {
 	s := a.view.moves[m.Partition]
 	code, detail := api.CodeOK, ""
 	switch {
 	case s.phase != MoveImporting || s.number != m.Number:
 		code, detail = api.CodeStaleEpoch, overDetail
-	case m.Rows.Seq <= s.seq: // it came before
+	case m.Rows.Seq <= s.seq: // a duplicate
 	case m.Rows.Seq != s.seq+1 || a.imported:
 		code, detail = api.CodeUnavailable, fmt.Sprintf("rows %d of the partition come before rows %d", s.seq+1, m.Rows.Seq)
 	default:
@@ -197,10 +197,10 @@ func (a *applier) moveRows(m *Move, r *Result) error {
 	return nil
 }
 
-// storeRows changes rows as the source has sent them, and keeps the indexes. Of each document
-// the older versions come first. It answers the time of the newest one.
+// storeRows applies the row changes that the source has sent, and updates the indexes. The versions of a document
+// arrive oldest first. It returns the timestamp of the newest version.
 func (a *applier) storeRows(p placement.PartitionID, rows []byte) (newest hlc.Timestamp, err error) {
-	var last []byte // the document of the version before, as a key
+	var last []byte // key of the previous version's document
 	var before mvcc.Row
 	own := func(rest []byte) ([]byte, error) {
 		if of, ok := mvcc.PartitionOf(rest); !ok || of != p {
@@ -261,8 +261,7 @@ func (a *applier) storeRows(p placement.PartitionID, rows []byte) (newest hlc.Ti
 	return newest, err
 }
 
-// moveFence ends the ownership. Everything of the partition that is in tails goes into rows,
-// by this entry, and memory forgets it.
+// moveFence ends the ownership. It makes the entry a checkpoint, and removes the partition from memory.
 func (a *applier) moveFence(at hlc.Timestamp, m *Move) (api.Code, string, error) {
 	p, s := m.Partition, a.view.moves[m.Partition]
 	switch {
@@ -275,7 +274,7 @@ func (a *applier) moveFence(at hlc.Timestamp, m *Move) (api.Code, string, error)
 	case slices.ContainsFunc(a.m.held.ranged, func(h *held) bool { return h.groupWide }) && !mutant.On(mutant.MoveBesideScan):
 		return api.CodeUnavailable, "a transaction that has scanned a collection here is not decided", nil
 	}
-	// What reads were promised up to now is below: the target writes above.
+	// This timestamp is above all closed ones, and the target will write above it.
 	if _, err := a.tick(at); err != nil {
 		return 0, "", err
 	}
@@ -289,15 +288,15 @@ func (a *applier) moveFence(at hlc.Timestamp, m *Move) (api.Code, string, error)
 	return api.CodeOK, "", err
 }
 
-// searching says that a prepared transaction has searched an index. It keeps documents of the
-// whole group from changing there, and could not for a partition that has left.
+// searching reports whether a prepared transaction has locked an index range. That lock covers the whole group, and
+// could not protect a partition that has left.
 func (t *lockTable) searching() bool {
 	return slices.ContainsFunc(t.ranged, func(h *held) bool {
 		return slices.ContainsFunc(h.rec.Ranges, func(r txn.Range) bool { return r.Index != 0 })
 	})
 }
 
-// disown takes a partition out of those that are owned.
+// disown removes a partition from the owned ones.
 func (v *view) disown(p placement.PartitionID) {
 	delete(v.since, p)
 	if at, found := slices.BinarySearch(v.partitions, p); found {
@@ -305,8 +304,8 @@ func (v *view) disown(p placement.PartitionID) {
 	}
 }
 
-// letGo writes what memory has of a partition into its rows, and forgets it. Nothing of it is
-// folded: it follows from what was.
+// unloadPartition writes a partition's in-memory state to its rows, and removes it from memory. It does not change
+// the digest, which already covers that state.
 func (a *applier) letGo(p placement.PartitionID) error {
 	t := &a.m.tail
 	for k := range t.records {
@@ -355,7 +354,7 @@ func (a *applier) letGo(p placement.PartitionID) error {
 	return nil
 }
 
-// moveFinish checks that all rows have come, and takes over what the source knew.
+// moveFinish verifies that all rows have arrived, and adopts the source's MoveState.
 func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 	s, f := a.view.moves[m.Partition], m.Finish
 	switch {
@@ -374,15 +373,15 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 	}
 	a.meta.youngest = max(a.meta.youngest, f.State.Youngest)
 	if !mutant.On(mutant.MoveRequestsUnseen) {
-		a.m.requests.reset(a.meta.youngest) // what has come was never added
+		a.m.requests.reset(a.meta.youngest) // the filter lacks the imported request IDs
 	}
 	if err := a.horizon(&Horizon{RequestIDs: f.State.Requests}); err != nil {
 		return 0, "", err
 	}
-	if err := a.raiseHistory(f.State.History, a.level() < placement.Level4); err != nil { // see lacks
+	if err := a.raiseHistory(f.State.History, a.level() < placement.Level4); err != nil { // see moveBlocker
 		return 0, "", err
 	}
-	// A group that has had no partition knows what its first one's source knew.
+	// A group without partitions adopts the start of the change log from the source.
 	if f.State.Ordered > a.view.ordered || a.view.empty() {
 		v := a.fork()
 		v.ordered = f.State.Ordered
@@ -398,12 +397,12 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 		if _, known := a.view.leases[l.ID]; known || a.view.isDropped(l.ID.Collection) {
 			continue
 		}
-		var ignored Result // without room for it, its reader learns that when it renews
+		var ignored Result // if the lease table is full, the reader learns that at its next renewal
 		if err := a.placeLease(a.meta.clock, &l, &ignored); err != nil {
 			return 0, "", err
 		}
 	}
-	// The catalog may have forgotten them before there was this group.
+	// The catalog may have removed these collections before this group was created.
 	for _, x := range f.State.Kept {
 		if a.view.isDropped(x.Collection) {
 			continue
@@ -418,16 +417,16 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 		}
 	}
 	s.phase = MoveArrived
-	// The order of changes goes on behind the source's clock.
+	// The checkpoint makes the change log continue after the source's clock.
 	a.sealNow, a.imported = true, true
 	return api.CodeOK, "", a.setMove(m.Partition, s)
 }
 
-// lacks says why a partition cannot go on in this group, yet; empty: it can.
+// moveBlocker returns why this group cannot accept a partition yet, or an empty string if it can.
 //
-// A lease on all collections may be older than the horizon of some of them, as when a feed resumes.
-// Its owner reads every partition, so one group's horizon already denies it that history. From
-// level 4 on such a lease does not delay the move, and the later of the two horizons applies.
+// A lease on all collections may be older than the horizon of some of them, as when a change stream resumes. Its
+// owner reads every partition, so one group's horizon already denies it that history. From level 4 on such a lease
+// does not delay the move, and the later of the two horizons applies.
 func (v *view) lacks(s *MoveState) string {
 	if v.level != s.Level {
 		return fmt.Sprintf("the cluster level is %d there, and %d here", s.Level, v.level)
@@ -476,14 +475,14 @@ func (a *applier) moveUnfence(m *Move) (api.Code, string, error) {
 		return api.CodeUnavailable, "the partition's rows are being completed", nil
 	case m.Number == s.number && s.phase == MoveFenced && !mutant.On(mutant.MoveUnfenceLate), s.phase == MoveFenced && mutant.On(mutant.MoveUnfenceLate):
 		return api.CodeOK, "", errors.Join(a.adopt(p, s.since), a.setMove(p, partitionMove{number: m.Number, at: s.at}))
-	case a.owns(p) && m.Number > s.number: // so that its fence has no effect any more
+	case a.owns(p) && m.Number > s.number: // record the number, so that a delayed MoveFence has no effect
 		return api.CodeOK, "", a.setMove(p, partitionMove{number: m.Number})
 	}
 	return api.CodeOK, "", nil
 }
 
-// adopt makes the group the owner of a partition whose rows are complete. Its entry is alone:
-// the rows are those before it.
+// adopt makes the group the owner of a partition whose rows are complete, and loads its state into memory. The entry
+// has its own batch, and reads the rows from before it.
 func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 	reader, err := a.read()
 	if err != nil {
@@ -532,7 +531,7 @@ func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 			a.change(lockChange{of: true, committed: k, record: txns.committed[k]})
 		}
 	}
-	// What the group has forgotten, or dropped, meanwhile.
+	// Delete what has expired or was dropped in this group meanwhile.
 	start, end = mvcc.RequestSpan(g, p, a.meta.requests)
 	if err := a.clearRange(start, end); err != nil {
 		return err
@@ -576,14 +575,14 @@ func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 	return nil
 }
 
-// moveDiscard removes the next documents of a partition with their index entries, and at the
-// end everything else. Its entry is alone.
+// moveDiscard deletes the next documents of a partition with their index entries. The last step deletes its other
+// rows. The entry has its own batch.
 func (a *applier) moveDiscard(m *Move) (api.Code, string, error) {
 	p, s := m.Partition, a.view.moves[m.Partition]
 	switch {
 	case a.owns(p):
 		return api.CodeStaleEpoch, "the group owns the partition", nil
-	case m.Number > s.number && s.phase == MoveOver: // so that its beginning has no effect any more
+	case m.Number > s.number && s.phase == MoveOver: // record the number, so that a delayed MoveBegin has no effect
 		return api.CodeOK, "", a.setMove(p, partitionMove{number: m.Number})
 	case m.Number != s.number || s.phase == MoveOver:
 		return api.CodeOK, "", nil
@@ -611,9 +610,9 @@ func (a *applier) moveDiscard(m *Move) (api.Code, string, error) {
 // from before a build have no entries, so the step's size does not bound their keys.
 const maxAbsentEntries = 16 << 10
 
-// removeDocuments removes the first versions of a partition's documents; more: some are left.
-// From level 3 on a step may end within a document, whose versions and entries may be many, and
-// each row of an index is removed once.
+// removeDocuments deletes the first versions of a partition's documents, and reports whether more are left. From
+// level 3 on, a step may end within a document, which can have many versions and entries, and each index row is
+// deleted only once.
 func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more bool, err error) {
 	reader, err := a.read()
 	if err != nil {
@@ -625,10 +624,10 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 	}
 	defer func() { err = errors.Join(err, entries.Close()) }()
 	start, end := mvcc.PartitionSpan(a.m.group, mvcc.KindDocument, p)
-	docs, size, removed := 0, 0, 0 // size is of what was looked at, removed of entries
+	docs, size, removed := 0, 0, 0 // size counts examined bytes; removed counts bytes of deleted entries
 	bounded := a.level() >= placement.Level3
-	var last []byte               // the last document that is looked at
-	var rest []byte               // the version where the next step goes on, if it is one of last
+	var last []byte               // the last examined document
+	var rest []byte               // the version of last at which the next step continues, if any
 	done := map[string]struct{}{} // entries of last that are removed
 	keys := &a.room.now
 	err = reader.EachVersion(start, end, func(v mvcc.Version) (bool, error) {
@@ -671,7 +670,7 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 				removedBefore := removed
 				err := entries.EachLazy(from, mvcc.AppendEnd(nil, from), func(entry []byte, _ func() ([]byte, error)) (bool, error) {
 					if bounded {
-						if more = removed >= int(d.Bytes); more { // the next step looks at the version again
+						if more = removed >= int(d.Bytes); more { // the next step examines this version again
 							return false, nil
 						}
 						removed += len(entry)
@@ -702,8 +701,8 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 	return more, a.deleteRange(start, rest)
 }
 
-// HandsOver says that a partition is fenced here, or complete and not owned yet. It may be the group's
-// in a moment, with transactions and writes that nobody finds here now.
+// HandoverInProgress reports whether a partition is fenced here, or is fully imported but not owned yet. The group
+// may own it at any moment, with transactions and writes that a check of this group does not find now.
 func (m *Machine) HandsOver() bool {
 	for _, s := range m.view.Load().moves {
 		if s.phase == MoveFenced || s.phase == MoveArrived {
@@ -713,8 +712,8 @@ func (m *Machine) HandsOver() bool {
 	return false
 }
 
-// Here refuses partitions that have come since so much was applied. A partition brings prepared
-// transactions: whoever looked for some before has not found them.
+// CheckOwnedSince returns a CodeStaleEpoch error if one of the partitions has arrived after the log index applied. A
+// partition brings its prepared transactions, which an earlier check for intents has missed.
 func (m *Machine) Here(applied uint64, partitions ...placement.PartitionID) error {
 	v := m.view.Load()
 	if v.cameLast <= applied || mutant.On(mutant.ComesUnseen) {
@@ -729,7 +728,7 @@ func (m *Machine) Here(applied uint64, partitions ...placement.PartitionID) erro
 	return nil
 }
 
-// NoneCame is Here for every partition.
+// CheckNoArrivals is CheckOwnedSince for all partitions.
 func (m *Machine) NoneCame(applied uint64) error {
 	if m.view.Load().cameLast <= applied {
 		return nil
@@ -737,13 +736,13 @@ func (m *Machine) NoneCame(applied uint64) error {
 	return refuse(api.CodeStaleEpoch, fmt.Sprintf("a partition has just come to %s (retry)", m.group))
 }
 
-// Moving says how far a partition's last move is in this group, and its number.
+// Moving returns the phase and the number of a partition's last move in this group.
 func (m *Machine) Moving(p placement.PartitionID) (phase MovePhase, number uint64) {
 	s := m.view.Load().moves[p]
 	return s.phase, s.number
 }
 
-// Holdings is what the group has of every partition.
+// Holdings reports the state of every partition that the group owns or has rows of.
 func (m *Machine) Holdings() *placement.Holdings {
 	epoch, _ := m.Owned()
 	v := m.view.Load()
@@ -761,5 +760,5 @@ func (m *Machine) Holdings() *placement.Holdings {
 	return h
 }
 
-// Lacks says why a partition cannot go on in this group, yet; empty: it can.
+// MoveBlocker returns why this group cannot accept a partition yet, or an empty string if it can.
 func (m *Machine) Lacks(s *MoveState) string { return m.view.Load().lacks(s) }

@@ -180,7 +180,7 @@ func TestMoveBesideOldLease(t *testing.T) {
 	b.requireConsistent("after the move")
 }
 
-// A survey runs after its mark. A partition that has left in between is no longer in memory.
+// A consistency check runs after its mark. A partition that has left in between is no longer in memory.
 func TestCheckBeforeFence(t *testing.T) {
 	a, b := indexedGroups(t)
 	for _, op := range []api.WriteOp{api.OpPut, api.OpDelete} {

@@ -17,7 +17,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// ReadKey names a document and the map it was found by.
+// ReadKey identifies a document, and the epoch by which its read was routed.
 type ReadKey struct {
 	Partition  placement.PartitionID
 	Epoch      placement.Epoch
@@ -25,13 +25,13 @@ type ReadKey struct {
 	ID         string
 }
 
-// At says which version to read: the newest, if it is zero.
+// At selects the version to read. The zero value selects the newest.
 type At struct {
 	Version uint64
-	Time    hlc.Timestamp // as of then; whether that is stable is the caller's business
+	Time    hlc.Timestamp // the caller must ensure that this timestamp is closed
 }
 
-// readable refuses what this replica must not answer.
+// readable returns an error if the replica is halted, or the collection was dropped.
 func (m *Machine) readable(c placement.CollectionID) error {
 	if err := m.Err(); err != nil {
 		return refuse(api.CodeInternal, "the replica is halted")
@@ -42,7 +42,7 @@ func (m *Machine) readable(c placement.CollectionID) error {
 	return nil
 }
 
-// retained refuses times of which some history may be gone.
+// retained returns an error if a timestamp is below the collection's history horizon.
 func (m *Machine) retained(c placement.CollectionID, at hlc.Timestamp) error {
 	if at != 0 && !mutant.On(mutant.HorizonUnread) && at < m.view.Load().horizons.Get(c) {
 		return refuse(api.CodeHistoryExpired, "that time is past the retention window")
@@ -50,34 +50,32 @@ func (m *Machine) retained(c placement.CollectionID, at hlc.Timestamp) error {
 	return nil
 }
 
-// Footprint is what a snapshot is taken to read.
+// Footprint declares the documents and ranges that a snapshot may read.
 type Footprint struct {
 	Documents []ReadKey
 	Ranges    []Range
 
-	// Pacer is told of every row of a range before the caller gets it. So a long read can
-	// rest for others. Nil: nobody is told.
+	// Throttler, if it is not nil, is called before each row of a range is returned. So a long read can yield to
+	// other work.
 	Pacer Pacer
 }
 
-// Pacer is Footprint's.
+// Throttler slows down a long read. See Footprint.
 type Pacer interface{ Pace() }
 
-// Range is the documents of a collection whose IDs begin with a prefix: all of
-// them, if it is empty.
+// Range selects the documents of a collection whose IDs have a prefix. An empty prefix selects all.
 type Range struct {
 	Collection placement.CollectionID
 	Prefix     string
-	// Partitions to look in; nil: all that the group owns. One that it does
-	// not own is a CodeStaleEpoch.
+	// Partitions to read; nil: all that the group owns. An unowned partition causes CodeStaleEpoch.
 	Partitions []placement.PartitionID
-	// Epoch is the map that the read was routed by; 0: not checked.
+	// Epoch is that of the placement map by which the read was routed; 0: not checked.
 	Epoch placement.Epoch
-	// Reads, if not nil, says that the reader looks at nothing but IDs and the fields at these paths. At a
-	// timestamp ByPartition may then leave other fields out, and versions and times (columns.go).
+	// Reads, if it is not nil, declares that the reader uses only IDs and the fields at these paths. At a timestamp,
+	// ByPartition may then omit the other fields, and the versions and timestamps (columns.go).
 	Reads []string
-	// Expected is about how many documents Iterate will be asked for; 0: not known. Without a timestamp, a short
-	// scan may then miss an insert that was not acknowledged when the snapshot was requested.
+	// Expected estimates how many documents the caller will take from Iterate; 0: unknown. Without a timestamp, a
+	// short scan may then miss an insert that was not acknowledged when the snapshot was requested.
 	Expected int
 }
 
@@ -94,8 +92,7 @@ func (r *Range) liesIn(p placement.PartitionID) bool {
 	return found || r.Partitions == nil || slices.Contains(r.Partitions, p)
 }
 
-// Intents are the prepared transactions that are about to write into a footprint
-// (IntentsOn, IntentsIn).
+// Intents returns the prepared transactions that have an intent in a footprint (IntentsOn, IntentsIn).
 func (m *Machine) Intents(f *Footprint) []Holder {
 	out := m.IntentsOn(f.Documents)
 	for i := range f.Ranges {
@@ -106,8 +103,7 @@ func (m *Machine) Intents(f *Footprint) []Holder {
 	return out
 }
 
-// Settled says that a footprint is here, and that nobody is about to write into it at or
-// below a time.
+// IsResolved reports whether the group owns a footprint, and no intent in it can commit at or below a timestamp.
 func (m *Machine) Settled(at hlc.Timestamp, f *Footprint) bool {
 	for i := range f.Documents {
 		if m.check(f.Documents[i].Partition, f.Documents[i].Epoch) != nil {
@@ -122,37 +118,31 @@ func (m *Machine) Settled(at hlc.Timestamp, f *Footprint) bool {
 	return !slices.ContainsFunc(m.Intents(f), func(h Holder) bool { return h.At <= at })
 }
 
-// Snapshot reads documents of one group. A shard group gives it when reads of its
-// footprint are linearizable, or stable at a timestamp. It refuses to read anything
-// else.
+// Snapshot reads documents of one group. A shard group returns one when reads of its footprint are linearizable, or
+// stable at a timestamp. It rejects reads outside the footprint.
 //
-// At a timestamp, everything is as of then. Without one, each document is as of some
-// moment since the snapshot was asked for: one may show a transaction's write and
-// another not yet.
+// With a timestamp, all reads see the state at that timestamp. Without one, each document is read at some point after
+// the snapshot was requested. So one document may show a transaction's write while another does not yet.
 //
-// Bodies are the engine's memory. They may be used until the next call of the same
-// method, or until the function that got them returns. A snapshot is for one
-// goroutine. From the first read until Close it keeps old files on disk.
+// Bodies alias the engine's memory. They are valid until the next call of the same method, or until the callback that
+// received them returns. A snapshot is not safe for concurrent use. From the first read until Close, it keeps old
+// files on disk.
 type Snapshot interface {
-	// Visit calls fn with each of the footprint's documents, in order: as of the
-	// snapshot, or (version is not 0) that version. A document that does not exist
-	// is a CodeNotFound; a version or time that it did not exist at,
-	// CodeVersionNotFound; one that is no longer kept, CodeHistoryExpired. If the
-	// engine cannot be read fn is not called for those that are left.
+	// Visit calls fn with each of the footprint's documents, in order. It reads the snapshot's state or, if version
+	// is not 0, that version. fn gets CodeNotFound for a missing document, CodeVersionNotFound for a version or
+	// timestamp at which it did not exist, and CodeHistoryExpired for one that is no longer retained. If the engine
+	// cannot be read, fn is not called for the remaining documents.
 	Visit(version uint64, fn func(i int, d api.Document, err error)) error
-	// Get is Visit of one document, which may lie in one of the ranges.
+	// Get is like Visit for one document, which may also lie in one of the ranges.
 	Get(k ReadKey, version uint64) (api.Document, error)
-	// History lists a document's kept versions below before (0: all), newest
-	// first, deletions included; more says that older ones are left. The bodies
-	// are copies.
+	// History lists a document's retained versions below before (0: all), newest first, including tombstones. more
+	// reports that older ones are left. The bodies are copies.
 	History(k ReadKey, before uint64, limit int, noBody bool) (docs []api.Document, more bool, err error)
-	// Iterate calls fn with the documents of one of the footprint's ranges, in
-	// order of ID, until it answers false. It begins beyond an ID (below it, in
-	// reverse); empty: at the end of the range. fn may use the snapshot.
+	// Iterate calls fn with the documents of the footprint's range number in, ordered by ID, until fn returns false.
+	// It starts after an ID (before it, in reverse). An empty ID is no bound. fn may use the snapshot.
 	Iterate(in int, after string, reverse bool, fn func(d api.Document) (more bool)) error
-	// ByPartition is Iterate with one partition after the other, which costs less. Of the first
-	// partition it gives only what lies beyond a further ID, inside, unless that is empty. The document
-	// is good until fn returns.
+	// ByPartition is like Iterate, but reads one partition after the other, which is cheaper. Unless inside is empty,
+	// it starts the first partition after that ID. The document is valid until fn returns.
 	ByPartition(in int, after, inside string, fn func(p placement.PartitionID, d *api.Document) (more bool)) error
 	// Unordered calls fn with the documents of one of the ranges whose IDs lie between two strings, in any
 	// order, until it returns false. The document is valid until fn returns.
@@ -164,32 +154,30 @@ type Snapshot interface {
 	// UseScanCache announces a large read of the footprint's only range, at a closed timestamp. It reports whether
 	// the documents now come from memory (scancache.go), where Iterate is the cheapest scan.
 	UseScanCache() (cached bool, err error)
-	// InColumns says that ByPartition finds all of one of the ranges in memory.
+	// InColumns reports whether ByPartition can read a whole range from cached columns.
 	InColumns(in int) (bool, error)
-	// Count counts the documents of one of the ranges. Of a whole collection,
-	// without a timestamp, the count is kept, and so are the documents' bytes.
+	// Count counts the documents of a range. For a whole collection without a timestamp it reads counters, and also
+	// returns the documents' bytes.
 	Count(in int) (docs, bytes uint64, err error)
-	// Indexes are the indexes that have all documents of one of the ranges, by name, and
-	// about how many documents the collection has here.
+	// Indexes returns the indexes that are complete for a range, ordered by name, and an estimate of the collection's
+	// documents in this group.
 	Indexes(in int) (indexes []plan.Index, docs uint64, err error)
-	// Plans remembers which indexes served the group's queries best.
+	// Plans returns the group's plan cache.
 	Plans() *plan.Cache
-	// Entries calls fn with the documents of one of the ranges that have a key in an
-	// index between two keys, in order of these keys or in reverse, until it answers
-	// false. A document with several keys comes several times.
+	// Entries calls fn with a range's entries in an index between two keys, in key order or in reverse, until fn
+	// returns false. A document with several keys appears several times.
 	Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(IndexEntry) (more bool)) error
 	// SkipEntries is a forward Entries. fn returns the length of a prefix of the entry's key, and does not get the
 	// other entries with that prefix; 0: it gets the next one.
 	SkipEntries(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (skip int, more bool)) error
 	// Resident reads the entries of one key in no order, from memory if it can (resident.go).
 	Resident(in int, x *plan.Index, read *ResidentRead) error
-	// Clock is at or above the timestamp of everything that the group had
-	// acknowledged when the snapshot was asked for. What is written after the call
-	// has a later one.
+	// Clock returns a timestamp at or above that of every write that the group had acknowledged when the snapshot was
+	// requested. A write after the call has a later timestamp.
 	Clock() hlc.Timestamp
-	// Level is the cluster level that is in force in the group.
+	// Level returns the group's cluster level.
 	Level() placement.Level
-	// Cost is what was read so far.
+	// Cost returns how much was read so far.
 	Cost() Cost
 	// Close lets the engine delete old files. It may be called again.
 	Close()
@@ -197,19 +185,19 @@ type Snapshot interface {
 
 // Cost is what a snapshot has read.
 type Cost struct {
-	Rows    uint64 // versions that were looked at, in memory or in the engine
-	Skipped uint64 // those of them that gave no document: too new, too old, deletions
-	Bytes   uint64 // of the bodies that were given
+	Rows    uint64 // versions examined, in memory or in the engine
+	Skipped uint64 // those that yielded no document: too new, superseded or tombstones
+	Bytes   uint64 // of the returned bodies
 }
 
-// Read gives a snapshot of what is applied here. Whether that is enough is for
-// package shardgroup to find out, whose Snapshot others use.
+// Read returns a snapshot of this replica's applied state, which may be stale. Other packages use
+// shardgroup.Group.Snapshot, which first waits until the state is sufficient.
 func (m *Machine) Read(at hlc.Timestamp, f Footprint) Snapshot {
 	return m.ReadResolved(m.Applied(), at, f)
 }
 
-// ReadResolved is Read for who has had transactions resolved that were prepared when so much was
-// applied. The snapshot refuses partitions that have come since.
+// ReadResolved is Read for a caller that has resolved the transactions that were prepared at the log index applied.
+// The snapshot rejects partitions that have arrived since.
 func (m *Machine) ReadResolved(applied uint64, at hlc.Timestamp, f Footprint) Snapshot {
 	return &snapshot{visit: m.visit(applied, at, f)}
 }
@@ -220,15 +208,15 @@ func (m *Machine) visit(applied uint64, at hlc.Timestamp, f Footprint) *visit {
 	return v
 }
 
-// ErrIntent refuses a document that a transaction is about to write.
+// ErrIntent rejects the read of a document that has an intent.
 var ErrIntent = errors.New("fsm: a transaction is about to write the document")
 
-// TryRead is Read of documents, now, for a caller that cannot wait for transactions:
-// Visit refuses with ErrIntent what one is about to write.
+// TryRead is Read of the newest versions of documents, for a caller that cannot wait for transactions. Visit reports
+// ErrIntent for a document that has an intent.
 func (m *Machine) TryRead(keys []ReadKey) Snapshot {
 	s := m.Read(0, Footprint{Documents: keys}).(*snapshot)
-	// This comes before the rows are looked at: what has no intent now is either
-	// not decided, or readable.
+	// Check the intents before the rows. A transaction without an intent here is either undecided, or its version is
+	// readable.
 	if m.LocksHeld() > 0 {
 		s.intent = make([]bool, len(keys))
 		for i := range keys {
@@ -238,8 +226,7 @@ func (m *Machine) TryRead(keys []ReadKey) Snapshot {
 	return s
 }
 
-// Get reads one document as this replica has it, for who looks at replicas. The
-// body is a copy.
+// Get reads one document from this replica's applied state, for inspecting replicas. The body is a copy.
 func (m *Machine) Get(k ReadKey, at At, noBody bool) (api.Document, error) {
 	s := m.Read(at.Time, Footprint{Documents: []ReadKey{k}})
 	defer s.Close()
@@ -250,9 +237,8 @@ func (m *Machine) Get(k ReadKey, at At, noBody bool) (api.Document, error) {
 	return d, err
 }
 
-// permits refuses a read that this replica must not answer, or not any more. It
-// is asked when there is a reader: a horizon is raised, or a collection dropped,
-// before a reader can miss what goes with it.
+// checkRead returns an error if this replica must not serve a read. It must be called after the reader is opened: a
+// horizon is raised, or a collection dropped, before a reader can miss the affected rows.
 func (v *visit) permits(k *ReadKey, at hlc.Timestamp) error {
 	if route := (checkedRoute{v.m.view.Load(), k.Collection, k.Epoch}); route != v.route {
 		if err := v.m.routed(k.Collection, k.Epoch); err != nil {
@@ -269,10 +255,10 @@ func (v *visit) permits(k *ReadKey, at hlc.Timestamp) error {
 	return v.m.retained(k.Collection, at)
 }
 
-// snapshot is a Snapshot of a Machine.
+// snapshot implements Snapshot for a Machine.
 type snapshot struct {
 	*visit        // nil: closed
-	intent []bool // of the footprint's documents; nil: none has one
+	intent []bool // parallel to the footprint's documents; nil: none has an intent
 }
 
 // checkedRoute has the arguments that Machine.routed has accepted under a view.
@@ -282,17 +268,16 @@ type checkedRoute struct {
 	epoch      placement.Epoch
 }
 
-// visit is what snapshots have one after the other. The engine is read only if
-// memory does not have what is asked for.
+// readState is the pooled state of a snapshot. It opens an engine reader only when the caches miss.
 type visit struct {
 	m        *Machine
-	resolved uint64 // what was applied when prepared transactions were looked for
+	resolved uint64 // the applied index when the caller checked for intents
 	at       hlc.Timestamp
 	of       Footprint
 	reader   *mvcc.Reader // nil: not needed yet
-	before   *view        // from before there was the reader, or anything was read
-	glance   bool         // of a first look: what is read need not be of one state
-	since    uint64       // what was applied then
+	before   *view        // from before the reader was opened, or anything was read
+	glance   bool         // an optimistic read, whose rows may come from different states
+	since    uint64       // the applied index before the reader was opened
 	route    checkedRoute // of the last lookup
 	gaps     gapReader
 	places   []placement.PartitionID // of the first range; nil: not looked up yet
@@ -303,10 +288,10 @@ type visit struct {
 
 	large     bool        // UseScanCache was called
 	image     *mvcc.Image // has the only range; nil: the engine is read
-	imageLife uint64      // of the scan cache, from before there was the reader
+	imageLife uint64      // of the scan cache, from before the reader was opened
 
-	recent uint64 // rows that memory had
-	given  uint64 // documents
+	recent uint64 // rows that came from caches
+	given  uint64 // returned documents
 	bytes  uint64 // of their bodies
 }
 
@@ -314,8 +299,7 @@ var visits = sync.Pool{New: func() any { return new(visit) }}
 
 var errClosed = errors.New("fsm: the snapshot is closed")
 
-// Close lets the engine go on. What the engine could not read was said by the
-// method that wanted it.
+// Close releases the reader. It ignores the reader's error, which the failed method has already returned.
 func (s *snapshot) Close() {
 	v := s.visit
 	if s.visit = nil; v == nil {
@@ -343,8 +327,8 @@ func (s *snapshot) Cost() Cost {
 	return Cost{Rows: rows, Skipped: rows - s.given, Bytes: s.bytes}
 }
 
-// open has a reader of the engine. Whether something may be read is asked after
-// it, for the reader's state is the one that counts.
+// open opens the engine reader. Callers check afterwards whether the read is allowed, because the reader's state is
+// what they read.
 func (v *visit) open() (err error) {
 	if v.reader == nil {
 		v.imageLife = v.m.images.life.Load()
@@ -393,7 +377,7 @@ func (s *snapshot) within(k *ReadKey) error {
 	return nil
 }
 
-// get reads one document; err means that the engine cannot be read at all.
+// get reads one document. err means that the engine cannot be read at all.
 func (v *visit) get(k *ReadKey, version uint64) (d api.Document, refusal, err error) {
 	if refusal = v.permits(k, v.at); refusal != nil {
 		return d, refusal, nil
@@ -416,7 +400,7 @@ func (v *visit) get(k *ReadKey, version uint64) (d api.Document, refusal, err er
 			if err = v.open(); err != nil {
 				return d, nil, err
 			}
-			if refusal = v.permits(k, v.at); refusal != nil { // since it was asked first
+			if refusal = v.permits(k, v.at); refusal != nil { // again, now that the reader is open
 				return d, refusal, nil
 			}
 		}
@@ -444,7 +428,7 @@ func (v *visit) get(k *ReadKey, version uint64) (d api.Document, refusal, err er
 	return d, refuse(api.CodeNotFound, ""), nil
 }
 
-// changed says whether the document at v.key may have been written since there was the reader.
+// changed reports whether the document at v.key may have been written since the reader was opened.
 func (v *visit) changed() bool {
 	if mutant.On(mutant.NewestFilledLate) {
 		return false
@@ -480,9 +464,8 @@ func (v *visit) version(k *ReadKey, version uint64) (d api.Document, err error) 
 	}
 }
 
-// keptVersions calls fn with the document's versions, newest first, until fn
-// answers false, and ends where one is missing: history ends there. (The program
-// of cluster level 1 collected the newer ones first, and may have left some.)
+// keptVersions calls fn with a document's versions, newest first, until fn returns false. It stops at the first
+// missing version. Releases at cluster level 1 collected newer versions first, and may have left older ones.
 func keptVersions(r *mvcc.Reader, key []byte, fn func(mvcc.Row) (more bool, err error)) error {
 	above := uint64(0)
 	return r.Versions(key, func(row mvcc.Row) (bool, error) {
@@ -494,7 +477,7 @@ func keptVersions(r *mvcc.Reader, key []byte, fn func(mvcc.Row) (more bool, err 
 	})
 }
 
-// give makes the answer, with the body where the row has it.
+// toDocument converts a row into a document, whose body aliases the row, and counts its cost.
 func (v *visit) give(id string, row *mvcc.Row) api.Document {
 	d := api.Document{ID: id, Version: row.Version, CreatedAt: uint64(row.Created), UpdatedAt: uint64(row.Updated), Deleted: row.Deleted}
 	if !row.Deleted {
@@ -546,20 +529,20 @@ func (s *snapshot) History(k ReadKey, before uint64, limit int, noBody bool) (do
 	return docs, more, err
 }
 
-// What a page of versions holds at most when the caller does not say, and its
-// bytes in any case. A larger version has a page of its own.
+// The default number of versions in a page of History, and the limit of its bytes. A larger version gets its own
+// page.
 const (
 	defaultPage      = 1000
 	defaultPageBytes = 4 << 20
 )
 
-// partitions is where a range lies.
+// partitions returns the partitions of a range in order, or an error if the group does not own one.
 func (m *Machine) partitions(s *Range) ([]placement.PartitionID, error) {
 	v := m.view.Load()
 	if s.Partitions == nil {
 		return v.partitions, nil
 	}
-	if s.Epoch >= v.newest && slices.Equal(s.Partitions, v.partitions) { // mostly
+	if s.Epoch >= v.newest && slices.Equal(s.Partitions, v.partitions) { // the common case
 		return v.partitions, nil
 	}
 	for _, p := range s.Partitions {
@@ -579,7 +562,7 @@ func (m *Machine) partitions(s *Range) ([]placement.PartitionID, error) {
 	return slices.Compact(ps), nil
 }
 
-// scan is a range as the engine has it, if it may be read.
+// scan converts a range into an engine scan, or returns an error if it must not be read.
 func (s *snapshot) scan(in int) (*mvcc.Scan, error) {
 	if s.visit == nil {
 		return nil, errClosed
@@ -592,7 +575,7 @@ func (s *snapshot) scan(in int) (*mvcc.Scan, error) {
 	return &mvcc.Scan{Group: s.m.group, Partitions: ps, Collection: r.Collection, Prefix: r.Prefix, At: s.at}, err
 }
 
-// lies says in which partitions a range lies, if it may be read.
+// rangePartitions returns the partitions of a range, or an error if it must not be read.
 func (s *snapshot) lies(in int) ([]placement.PartitionID, error) {
 	if s.visit == nil {
 		return nil, errClosed
@@ -708,7 +691,7 @@ func (s *snapshot) byPartition(scan *mvcc.Scan, inside string, fn func(placement
 func (s *snapshot) Count(in int) (docs, bytes uint64, err error) {
 	if s.visit != nil && s.at == 0 && s.of.Ranges[in].Prefix == "" {
 		docs, bytes, err = s.m.Count(s.of.Ranges[in].Collection)
-		if err == nil { // a partition that has left is not in the count, and is refused after it
+		if err == nil { // a partition that has left is missing from the count, so check afterwards
 			_, err = s.lies(in)
 		}
 		return docs, bytes, err
@@ -722,7 +705,7 @@ func (s *snapshot) Count(in int) (docs, bytes uint64, err error) {
 	return docs, 0, err
 }
 
-// Count is the kept number of a collection's live documents, and their bytes.
+// Count returns the number of a collection's live documents and their bytes, from counters.
 func (m *Machine) Count(c placement.CollectionID) (docs, bytes uint64, err error) {
 	if err := m.readable(c); err != nil {
 		return 0, 0, err
@@ -749,8 +732,8 @@ func (m *Machine) PartitionsAbove(c placement.CollectionID, docs uint64) map[pla
 	return above
 }
 
-// newestReader finds newest versions, one after the other: in memory, or else in the engine. It
-// finds what was applied when it was made, or later.
+// newestReader looks up newest versions, in the cache or else in the engine. It sees at least the state that was
+// applied when it was created.
 type newestReader struct {
 	m      *Machine
 	reader *mvcc.Reader // nil: not needed yet
@@ -758,7 +741,7 @@ type newestReader struct {
 	body   []byte
 }
 
-// rows is the engine's state.
+// rows returns the engine reader, which it opens on first use.
 func (l *newestReader) rows() (_ *mvcc.Reader, err error) {
 	if l.reader == nil {
 		l.reader, err = l.m.reader()
@@ -766,8 +749,7 @@ func (l *newestReader) rows() (_ *mvcc.Reader, err error) {
 	return l.reader, err
 }
 
-// newest is the newest version of a document, a tombstone included. Its body is good until the
-// next call.
+// newest returns the newest version of a document, which may be a tombstone. Its body is valid until the next call.
 func (l *newestReader) newest(p placement.PartitionID, c placement.CollectionID, id string) (mvcc.Row, bool, error) {
 	l.key = mvcc.AppendDocument(l.key[:0], l.m.group, p, c, id)
 	if row, found := l.m.newest.Get(l.key, 0, l.body); found {

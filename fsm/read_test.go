@@ -200,8 +200,7 @@ func TestSnapshotCost(t *testing.T) {
 	}
 }
 
-// The engine closes when the last snapshot is closed. Until then readers go on, and
-// who begins is refused.
+// The engine closes when the last snapshot is closed. Until then open readers continue, and new ones are rejected.
 func TestSnapshotCloses(t *testing.T) {
 	e, err := mvcc.OpenEngine("state", mvcc.EngineOptions{FS: pvfs.NewMem()})
 	if err != nil {
@@ -253,7 +252,8 @@ func TestSnapshotCloses(t *testing.T) {
 	}
 }
 
-// Whoever reads a replica that is being removed is refused: the rows are gone, and the documents are not.
+// A read of a replica that is being removed is rejected: its rows are deleted, but the documents still exist
+// elsewhere.
 func TestReadOfRemoved(t *testing.T) {
 	r := newTxnRig(t)
 	r.put(100, 1, "b", `{"n":1}`)

@@ -9,28 +9,24 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Two memories save Apply from reading: most writes carry a request ID that
-// nobody has seen, and go to a document that was written not long ago. Both
-// only say what the rows say. A replica that forgot more than another reads
-// more, and comes to the same answers.
+// Two caches save Apply from reading the engine: most writes have a new request ID, and go to a recently written
+// document. Both only mirror the rows. A replica with emptier caches reads more, but computes the same results.
 
-// recentRequests knows all recorded request IDs with a time of at least floor,
-// as a filter: it never says "unseen" of one that was recorded.
+// recentRequests is a Bloom filter of all recorded request IDs with a time at or above floor. It never reports a
+// recorded ID as unseen.
 //
-// IDs carry the time of their first attempt, so those that arrive are mostly
-// young. Two generations: when the younger is full the older is dropped, and
-// floor rises above every time in it.
+// An ID has the time of its first attempt, so most arriving IDs are recent. There are two generations. When the newer
+// one is full, the older one is dropped, and floor rises above all its times.
 type recentRequests struct {
 	floor uint64
 	young filter
 	old   filter
 }
 
-// A filter is blocks of one cache line; an ID sets five bits of one block, as
-// its random part says.
+// A filter consists of blocks of one cache line. The random part of an ID selects one block, and five bits in it.
 const (
 	filterBlocks = 1 << 10
-	filterFull   = filterBlocks * 16 // at 32 bits for each ID, one in 10,000 is taken for another
+	filterFull   = filterBlocks * 16 // 32 bits per ID give one false positive in 10,000
 )
 
 type filter struct {
@@ -39,12 +35,12 @@ type filter struct {
 	last   uint64 // largest time in it
 }
 
-// reset forgets everything. All IDs recorded so far have times up to last.
+// reset empties the filter. No ID recorded so far may have a time above last.
 func (r *recentRequests) reset(last uint64) {
 	*r = recentRequests{floor: last + 1}
 }
 
-// unseen says that the ID is certainly not recorded.
+// unseen reports whether the ID is certainly not recorded.
 func (r *recentRequests) unseen(id *api.RequestID) bool {
 	return id.Time >= r.floor && !r.young.has(&id.Random) && !r.old.has(&id.Random)
 }
@@ -82,13 +78,12 @@ func (f *filter) has(random *[16]byte) bool {
 
 const filterProbes = 5
 
-// place is an ID's block, and nine bits for each probe.
+// place returns an ID's block, and nine bits for each probe.
 func (f *filter) place(random *[16]byte) (block *[8]uint64, at uint64) {
 	return &f.blocks[binary.LittleEndian.Uint32(random[:])%filterBlocks], binary.LittleEndian.Uint64(random[4:])
 }
 
-// head is what a write that does not look at the body needs of a document's
-// newest version.
+// head is a document's newest version without its body, which is all that most writes need.
 type head struct {
 	version uint64
 	created hlc.Timestamp
@@ -101,8 +96,8 @@ func headOf(row *mvcc.Row) head {
 	return head{version: row.Version, created: row.Created, updated: row.Updated, size: uint32(len(row.Body)), deleted: row.Deleted}
 }
 
-// recentHeads caches the heads of the documents that Apply wrote or read last, by
-// their keys. Two generations, as above.
+// recentHeads caches the heads of the documents that Apply has recently written or read, by key. It has two
+// generations, like recentRequests.
 type recentHeads struct {
 	young headTable
 	old   headTable
@@ -123,7 +118,7 @@ func (h *recentHeads) get(key []byte) (v head, found bool) {
 	return head{}, false
 }
 
-// put remembers a head.
+// put caches a head.
 func (h *recentHeads) put(key []byte, v head) {
 	hash := maphash.Bytes(h.seed, key)
 	at := h.young.find(hash, key)
@@ -140,7 +135,7 @@ func (h *recentHeads) put(key []byte, v head) {
 	h.young.write(at, v)
 }
 
-// forget is called when the newest version of a document is removed.
+// forget invalidates a head when the newest version of its document is deleted.
 func (h *recentHeads) forget(key []byte) {
 	hash := maphash.Bytes(h.seed, key)
 	for _, t := range [...]*headTable{&h.young, &h.old} {
@@ -150,10 +145,9 @@ func (h *recentHeads) forget(key []byte) {
 	}
 }
 
-// headTable is one generation, without a pointer in it: the collector of
-// garbage has nothing to look at, however many heads there are.
+// headTable is one generation. Its elements have no pointers, so Go's garbage collector does not scan them.
 type headTable struct {
-	slots []uint32 // open addressing, at most half full: where in rows, plus one
+	slots []uint32 // open addressing, at most half full: offset in rows, plus one
 	rows  []byte   // | version, created, updated u64 | size u32 | flags u8 | key length u16 | key |, and so on
 	count int
 }
@@ -162,7 +156,7 @@ const (
 	headFlags   = 3*8 + 4
 	headFixed   = headFlags + 1 + 2
 	headDeleted = 1 << 0
-	headGone    = 1 << 1 // forgotten; the row is of use again when the document is
+	headGone    = 1 << 1 // invalidated; a later put reuses the row
 )
 
 func (t *headTable) clear() {
@@ -173,13 +167,13 @@ func (t *headTable) clear() {
 	}
 }
 
-// keyAt is a row's key.
+// keyAt returns a row's key.
 func (t *headTable) keyAt(at int) []byte {
 	n := int(binary.LittleEndian.Uint16(t.rows[at+headFlags+1:]))
 	return t.rows[at+headFixed : at+headFixed+n]
 }
 
-// find is where the key's row is, or -1.
+// find returns the offset of the key's row, or -1.
 func (t *headTable) find(hash uint64, key []byte) int {
 	if t.count == 0 {
 		return -1
@@ -193,7 +187,7 @@ func (t *headTable) find(hash uint64, key []byte) int {
 	return -1
 }
 
-// add makes a row for a key that has none, and says where.
+// add appends a row for a key that has none, and returns its offset.
 func (t *headTable) add(hash uint64, key []byte) int {
 	at := len(t.rows)
 	t.place(hash, at)
@@ -213,7 +207,7 @@ func (t *headTable) place(hash uint64, at int) {
 	t.slots[s] = uint32(at) + 1
 }
 
-// grow makes room for twice as many rows.
+// grow doubles the number of slots.
 func (t *headTable) grow(seed maphash.Seed) {
 	t.slots = make([]uint32, max(256, 2*len(t.slots)))
 	for at := 0; at < len(t.rows); {

@@ -33,7 +33,7 @@ func (r Rejection) Command() Command {
 		}
 	}
 	switch {
-	case request != nil: // the write of one document, whose result is kept under its request ID
+	case request != nil: // the write of one document, whose result is stored under its request ID
 		t.Commit = &Commit{Parts: []PartitionPart{{Partition: t.Partition}}}
 		t.Request = &Request{ID: *request, Refused: &Refused{Code: r.Reason.Code, Detail: r.Reason.Detail}}
 	case r.Of.Txn.Prepare != nil && r.Of.Txn.Prepare.Home != t.Partition: // a participant votes no
@@ -54,7 +54,7 @@ func (r Rejection) Result(res Result) (Result, error) {
 		return writeResult(&r.Of.Write.Item, &answer)
 	}
 	switch {
-	case answer.State == txn.Staged && r.Of.Txn.Prepare != nil: // as a repeated Prepare answers
+	case answer.State == txn.Staged && r.Of.Txn.Prepare != nil: // the response to a repeated Prepare
 		answer.State, answer.Participants = txn.Prepared, nil
 	case answer.Write == nil && (answer.State == txn.Refused || answer.State == txn.Aborted):
 		answer.Conflict = r.Reason
@@ -62,7 +62,7 @@ func (r Rejection) Result(res Result) (Result, error) {
 	return Result{Txn: &answer}, nil
 }
 
-// writeResult returns the result that is kept for a write's request ID.
+// writeResult returns the result that is stored under a write's request ID.
 func writeResult(item *api.WriteItem, answer *txn.Answer) (Result, error) {
 	if answer.Write == nil {
 		return Result{Wire: api.WriteResult{Error: &api.Error{Code: api.CodeOutcomeExpired}}}, nil

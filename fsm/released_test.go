@@ -13,12 +13,11 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// releasedDigests are what commit 0153f17 answers to the entries of TestReleased:
-// this file runs in its tree as well.
+// releasedDigests are the digests that commit 0153f17 computes for the entries of TestReleased. This file runs in its
+// tree as well.
 var releasedDigests = [...]uint64{0x37d11b39936f79af, 0x6c6162805c73ada6, 0xbce8d5d2c27b82fb, 0x237b775f40b5f8ed}
 
-// At cluster level 1 entries have the effect that they have in the released build,
-// answers included: the digest has all of it.
+// At cluster level 1, entries have the same effects and results as in the released build. The digest covers both.
 func TestReleased(t *testing.T) {
 	for seed := range uint64(4) {
 		rng := rand.New(rand.NewPCG(seed, 153))

@@ -15,26 +15,27 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Request is the write of one document that a transaction carries out, because
-// more belongs to it than the document: the first write of home's part, and
-// home is the document's partition. Its answer is kept there under the request's
-// ID, as that of any write, so that of all transactions that are tried for one
-// request one has an effect, and the others are told its answer.
+// Request is a single-document write that runs as a transaction, because it affects more than the document, such as
+// its unique index entries. The coordinator partition is the document's partition, and the write is the first one of
+// its part.
 //
-//	| time u64 | random 16 | flags u8 | if refused: code, version uvarint, detail length uvarint, detail |
+// Each attempt of the request may use a new transaction ID, so those IDs cannot deduplicate it. The coordinator
+// partition therefore stores the result under the request ID, as for a Write, in the entry that commits. It aborts
+// any later attempt, and returns the stored result. A conflict stores no result, so that the request can be retried.
+//
+//	| time u64 | random 16 | flags u8 | if rejected: code, version uvarint, detail length uvarint, detail |
 type Request struct {
 	ID      api.RequestID
-	KeepDoc bool // the answer has the document
-	// Refused is why the write is refused, if what the transaction read is still
-	// the newest. It writes nothing then.
+	KeepDoc bool // the result includes the document
+	// Rejected is the result to store if the transaction's reads are still valid. Such a transaction writes nothing.
 	Refused *Refused
 }
 
-// Refused is why a write is refused for good.
+// RejectedWrite is the reason for which a write is permanently rejected.
 type Refused struct {
 	Code    api.Code
-	Version uint64 // that the document has, where that matters
-	Detail  string // at most 255 bytes are kept
+	Version uint64 // the document's current version, where relevant
+	Detail  string // at most 255 bytes are stored
 }
 
 const (
@@ -82,7 +83,7 @@ func readRequest(r *txn.Reader) *Request {
 	return q
 }
 
-// checkRequest refuses a request that its transaction does not fit.
+// checkRequest returns an error if the transaction's parts are inconsistent with its request.
 func (t *Txn) checkRequest() error {
 	q := t.Request
 	if q == nil && t.isBulk() {
@@ -119,7 +120,7 @@ func (t *Txn) checkRequest() error {
 
 func (t *Txn) atHome(p PartitionPart) bool { return p.Partition == t.Partition }
 
-// knownRequest is the answer that is kept for a transaction's request; nil: none.
+// knownRequest returns the stored result of a transaction's request, or nil.
 func (a *applier) knownRequest(t *Txn) ([]byte, error) {
 	if t.Request == nil {
 		return nil, nil
@@ -131,12 +132,12 @@ func (a *applier) knownRequest(t *Txn) ([]byte, error) {
 	return bytes.Clone(answer), nil
 }
 
-// expiredRequest says that what became of the request is not known any more.
+// expiredRequest reports whether the transaction has a request whose ID is below the request horizon.
 func (a *applier) expiredRequest(t *Txn) bool {
 	return t.Request != nil && a.expired(txn.ID(t.Request.ID))
 }
 
-// recordWrite keeps what a request has done, and is its answer.
+// recordWrite stores the result of a committed request, and returns it in encoded form.
 func (a *applier) recordWrite(t *Txn, n *txn.Intent, c hlc.Timestamp) ([]byte, error) {
 	r := Result{Wire: api.WriteResult{Version: n.Version, Time: uint64(c), CreatedAt: uint64(n.Created), Created: n.Created == 0 && !n.Deleted}}
 	if n.Created == 0 {
@@ -148,7 +149,7 @@ func (a *applier) recordWrite(t *Txn, n *txn.Intent, c hlc.Timestamp) ([]byte, e
 	return a.recordAnswer(t, &r)
 }
 
-// recordRefusal keeps why a request was refused.
+// recordRejection stores the rejection of a request, and returns it in encoded form.
 func (a *applier) recordRefusal(t *Txn) ([]byte, error) {
 	no := t.Request.Refused
 	return a.recordAnswer(t, &Result{Wire: api.WriteResult{Error: &api.Error{Code: no.Code, Version: no.Version}}, Detail: strings.Clone(no.Detail)})
@@ -158,8 +159,8 @@ func (a *applier) recordAnswer(t *Txn, r *Result) ([]byte, error) {
 	return appendAnswer(nil, r, t.Request.KeepDoc), a.remember(&t.Request.ID, t.Partition, r, t.Request.KeepDoc)
 }
 
-// RequestAnswer is what a transaction has answered to its request
-// (txn.Answer.Write). Whether an earlier attempt did it is the answer's to say.
+// RequestResult decodes the result of a transaction's request from txn.Answer.Write. It copies Duplicate from the
+// response.
 func RequestAnswer(a *txn.Answer) (Result, error) {
 	var r Result
 	if err := decodeAnswer(a.Write, &r); err != nil {
@@ -169,10 +170,9 @@ func RequestAnswer(a *txn.Answer) (Result, error) {
 	return r, nil
 }
 
-// Evaluate is what a write makes of a document of this version and body, if it
-// is live: its new body (nil: it is deleted), or why it is refused. A restore
-// is a put of what it restores. lim.Form is that of the cluster level that the
-// caller knows of; where the body has a later one, that is in force already.
+// Evaluate applies a write to a document with this version and body, which exists if live is set. It returns the new
+// body, nil for a delete, or the rejection. A restore is evaluated as a put of the restored body. lim.Form is that of
+// the cluster level that the caller knows. If the body has a later form, that form is already in force, and is used.
 func Evaluate(w *api.WriteItem, live bool, version uint64, body []byte, now hlc.Timestamp, lim doc.Limits) ([]byte, *Refused) {
 	if no := conditions(w, live, version); no != nil {
 		return nil, no.exported()
@@ -209,7 +209,7 @@ func CheckConditions(w *api.WriteItem, live bool, version uint64) *Refused {
 	return nil
 }
 
-// isForm1 says whether a stored body is one that released nodes know.
+// isForm1 reports whether a stored body is valid at cluster level 1.
 func isForm1(body []byte) bool {
 	return doc.CheckBody(body, doc.Limits{MaxBytes: api.MaxDocumentBytes}) == nil
 }

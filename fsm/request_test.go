@@ -44,8 +44,7 @@ func (r *txnRig) answer(what string, a txn.Answer) Result {
 	return res
 }
 
-// Of the attempts of one request one has an effect; every other, before or
-// after a restart, is told its answer.
+// One attempt of a request has an effect. Every other one, before or after a restart, gets its result.
 func TestRequestOnce(t *testing.T) {
 	r := newTxnRig(t)
 	q := &Request{ID: request(50, 100)}
@@ -93,7 +92,7 @@ func TestRequestOnce(t *testing.T) {
 	}
 }
 
-// A refusal is kept if what it rests on is the newest, and is final then.
+// A rejection is stored if the reads on which it depends are still valid, and is then final.
 func TestRequestRefused(t *testing.T) {
 	r := newTxnRig(t)
 	r.put(100, 0, "a", `{"v":1}`)

@@ -18,17 +18,16 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// A search reads all entries of a key, which is too slow in the storage engine. So a replica keeps
-// a resident copy of them, in a form that the index kind chooses. The first search builds it, and its entries
-// never change. Apply only lists the entries that were written since, and searches read those
-// from the engine. A search builds the copy anew when these reads have cost as much as a build, unless the
-// copy is Revisable.
+// A search reads all entries of a key, which is too slow in the storage engine. So a replica keeps a resident copy of
+// them, in a form that the index kind chooses. The first search builds it, and its entries never change. Apply only
+// lists the entries that were written since, and searches read those from the engine. A search rebuilds the copy when
+// these reads have cost as much as a build, unless the copy is Revisable.
 //
 // A copy may instead summarize all keys with a prefix. Apply then lists the keys whose entries were written.
 //
-// Invariant: a copy is listed before its build opens a reader, and Apply notes a batch after it is readable
-// and before it is published. So each entry is either as the copy has it, with no version after floor, or
-// among the changed ones.
+// Invariant: a copy is listed before its build opens a reader, and Apply notes a batch after it is readable and
+// before it is published. So each entry is either as the copy has it, with no version after floor, or among the
+// changed ones.
 
 // Resident is a copy of some entries, which are added in order. It is searched only after its last Add.
 type Resident interface {
@@ -102,7 +101,7 @@ func (all *residents) hasLocked(r *resident) bool {
 	return listed == r
 }
 
-// findResident returns the copy whose prefix begins a row, or nil and its place in the list.
+// findResident returns the copy whose prefix begins a row, or nil and its insertion position in the list.
 func findResident(list []*resident, row string) (at int, r *resident) {
 	at, found := slices.BinarySearchFunc(list, row, func(r *resident, row string) int {
 		return strings.Compare(r.prefix, row[:min(len(row), len(r.prefix))])
@@ -168,7 +167,7 @@ func (r *resident) mostChanged() int { return max(maxChanged, r.entries/entriesP
 
 func (r *resident) mayRetry() bool { return !r.failed.IsZero() && time.Since(r.failed) > residentRetry }
 
-// resetResident drops all copies, because rows have come or gone that Apply does not list.
+// resetResident drops all copies, because rows were added or removed that Apply does not list.
 func (m *Machine) resetResident(clock hlc.Timestamp) {
 	m.residents.mu.Lock()
 	defer m.residents.mu.Unlock()

@@ -55,7 +55,7 @@ func (s *snapshot) resident(in int, x *plan.Index, read *ResidentRead, byKey boo
 	if _, live := s.m.view.Load().indexed(placement.IndexID(x.Number)); live == nil || !v.serves(s.at) {
 		return residentView{}, places, nil
 	}
-	// The copy may be younger than the reader: it has no entries of a partition that has left since.
+	// The copy may be newer than the reader: it has no entries of a partition that has left since.
 	if _, err := s.m.partitions(&s.of.Ranges[in]); err != nil {
 		return v, nil, err
 	}
@@ -106,7 +106,7 @@ func (s *snapshot) ResidentKeys(in int, x *plan.Index, prefix []byte, summary fu
 	return &ResidentKeys{Copy: v.data, Changed: v.sortedKeys(), IsWhole: isWhole}, nil
 }
 
-// ResidentKeys is Snapshot's.
+// ResidentKeys is like snapshot.ResidentKeys, and adds the prefix to the read set.
 func (g *Glance) ResidentKeys(in int, x *plan.Index, prefix []byte, summary func() Resident) (*ResidentKeys, error) {
 	if !g.dependOnKeys(in, x, prefix) {
 		return nil, nil
@@ -114,18 +114,18 @@ func (g *Glance) ResidentKeys(in int, x *plan.Index, prefix []byte, summary func
 	return g.snapshot.ResidentKeys(in, x, prefix, summary)
 }
 
-// Resident is Snapshot's.
+// Resident implements Snapshot. It adds the key to the read set.
 func (g *Glance) Resident(in int, x *plan.Index, read *ResidentRead) error {
 	id := placement.IndexID(x.Number)
 	traits := x.Traits
-	if g.planned != nil { // x has those of all groups of a Joint
+	if g.planned != nil { // x has the combined traits of all groups of a JointRead
 		traits = g.planned.find(id).traits
 	}
 	g.searched(in, indexSpan(id, read.Key, index.After(read.Key)), seenIndex{id, traits})
 	return g.snapshot.Resident(in, x, read)
 }
 
-// Resident is Snapshot's.
+// Resident implements Snapshot.
 func (j *Joint) Resident(in int, x *plan.Index, read *ResidentRead) error {
 	for _, g := range j.each {
 		if err := g.Resident(in, x, read); err != nil {

@@ -158,7 +158,7 @@ func documentsOf(rows []string) (map[string]bool, error) {
 	return ids, nil
 }
 
-// remember keeps the rows of a merge. It forgets the oldest ones if their lookups would cost more than a scan.
+// remember keeps the rows of a merge. It drops the oldest ones if their lookups would cost more than a scan.
 func (r *resident) remember(rows []string) {
 	r.merged = append(r.merged, mergedRows{r.floor, rows})
 	r.mergedCount += len(rows)

@@ -54,10 +54,10 @@ func (s *countSums) replace(k countKey, old, now counts) {
 	}
 }
 
-// PartitionSize is how much is stored of a partition.
+// PartitionSize is the number and the size of a partition's live documents.
 type PartitionSize struct{ Documents, Bytes uint64 }
 
-// PartitionSizes are those that the group owns. It reads no rows.
+// PartitionSizes returns the sizes of the owned partitions, from memory.
 func (m *Machine) PartitionSizes() map[placement.PartitionID]PartitionSize {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

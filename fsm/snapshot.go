@@ -12,15 +12,14 @@ import (
 // another replica: Applied, Size (exact), WriteTo, Close.
 type Export = mvcc.Export
 
-// Importer takes the stream on the other side: it is an io.Writer, then
-// Finish, or Abort.
+// Importer receives the stream at the other replica. It is an io.Writer, and ends with Finish or Abort.
 type Importer = mvcc.Importer
 
-// Imported is a stream that arrived whole, for Install.
+// Imported is a completely received stream, ready for Install.
 type Imported = mvcc.Imported
 
-// Snapshot pins the state as it is. Applying goes on meanwhile. The export is
-// closed soon: it keeps removed data on disk.
+// Snapshot pins the current state for a Raft snapshot, while Apply continues. The export keeps deleted data on disk,
+// so it must be closed promptly.
 func (m *Machine) Snapshot() (*Export, error) {
 	if err := m.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrHalted, err)
@@ -44,12 +43,10 @@ func (m *Machine) NewImporter(dir string) (*Importer, error) {
 	return m.engine.NewImporter(dir, m.group)
 }
 
-// Install makes an import the group's state, in one step that is durable when
-// it returns, and removes the import. An import that is not ahead of what is
-// applied is only removed: applying came first, or this is the second time.
+// Install replaces the group's state with an import, atomically and durably, and then removes the import. An import
+// that is not ahead of the applied index is only removed: Apply has overtaken it, or it was installed before.
 //
-// It may be called again after a crash at any point: OpenImported finds what
-// was not finished.
+// It may be called again after a crash at any point. mvcc.OpenImported finds an unfinished installation.
 func (m *Machine) Install(i *Imported) error {
 	m.applyMu.Lock()
 	defer m.applyMu.Unlock()
@@ -68,7 +65,7 @@ func (m *Machine) Install(i *Imported) error {
 	return i.Remove()
 }
 
-// replace takes the import's rows for the machine's.
+// replace replaces the group's rows with those of the import, and reloads the in-memory state.
 func (m *Machine) replace(i *Imported) error {
 	m.swap.Lock()
 	defer m.swap.Unlock()

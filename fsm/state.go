@@ -19,7 +19,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Small rows begin with a format byte, 1, and go on with u64 fields.
+// A small row consists of the format byte 1 and u64 fields.
 const smallFormat = 1
 
 func appendSmall(dst []byte, fields ...uint64) []byte {
@@ -51,18 +51,18 @@ func decodeFields(what string, format byte, b []byte, fields ...*uint64) error {
 	return nil
 }
 
-// meta is the machine's scalar state, in the row of each entry's tail.
+// meta is the scalar state, which every metadata row stores.
 type meta struct {
 	applied  uint64
 	term     uint64          // of the entry at applied
 	clock    hlc.Timestamp   // largest timestamp of an effect
-	ceiling  hlc.Timestamp   // none above was used or promised
-	requests hlc.Timestamp   // request IDs below are forgotten
-	epoch    placement.Epoch // of the last Own
+	ceiling  hlc.Timestamp   // no higher timestamp was assigned or closed
+	requests hlc.Timestamp   // the request horizon: older request IDs have expired
+	epoch    placement.Epoch // of the last Own or MoveActivate
 	digest   uint64          // of every entry up to applied
 	youngest uint64          // largest time of a request ID that was recorded
-	sealed   uint64          // the last entry that sealed what was before it
-	before   uint64          // what was applied before the last entry
+	sealed   uint64          // index of the last checkpoint
+	before   uint64          // the applied index before the last entry
 }
 
 func (m *meta) append(dst []byte) []byte {
@@ -77,26 +77,26 @@ func (m *meta) decode(b []byte) error {
 	return decodeFields("tail", format, b, &m.applied, &m.term, (*uint64)(&m.clock), (*uint64)(&m.ceiling), (*uint64)(&m.requests), (*uint64)(&m.epoch), &m.digest, &m.youngest, &m.sealed, &m.before)
 }
 
-// view is what readers and writers look up in every operation. It is never
-// changed: a command that changes it makes another one.
+// view is the rarely changing state that every read and write consults. A published view is immutable: a command that
+// changes it works on a copy (applier.fork).
 type view struct {
 	since      map[placement.PartitionID]placement.Epoch // owned partitions
 	partitions []placement.PartitionID                   // the same, in order
 	newest     placement.Epoch                           // at or above all epochs in since
 	dropped    cow.Map[placement.CollectionID, struct{}]
-	kept       map[placement.CollectionID]hlc.Timestamp // of dropped, since when: a hold keeps what they had
+	kept       map[placement.CollectionID]hlc.Timestamp // dropped collections that a lease retains, and since when
 	horizons   cow.Map[placement.CollectionID, hlc.Timestamp]
 	level      placement.Level        // the cluster level in force
-	ordered    hlc.Timestamp          // later changes are noted in order; hlc.Max: none are
-	leases     map[LeaseID]LeaseState // on histories
-	moments    []Moment               // oldest first; never changed
+	ordered    hlc.Timestamp          // the change log is complete after this; hlc.Max: there is none
+	leases     map[LeaseID]LeaseState // history leases
+	moments    []Moment               // oldest first; immutable
 	indexes    cow.Map[placement.CollectionID, *indexSet]
 	owners     cow.Map[placement.IndexID, placement.CollectionID] // the collection of each index
 	building   cow.Map[placement.CollectionID, struct{}]          // collections with an index that is not built
 	moves      map[placement.PartitionID]partitionMove
-	shifted    hlc.Timestamp // the group clock when a partition last came or went
-	// came is with which entry a partition has come since the replica was opened, or come back;
-	// cameLast is the last of them. See Machine.Here.
+	shifted    hlc.Timestamp // the group clock when a partition last arrived or left
+	// arrivedAt is the log index at which each partition last arrived, if that was since the replica was opened.
+	// lastArrival is the highest of them. See Machine.CheckOwnedSince.
 	came     map[placement.PartitionID]uint64
 	cameLast uint64
 }
@@ -135,10 +135,10 @@ func (v *view) clone() *view {
 	}
 }
 
-// viewKinds are the kinds of rows that a view repeats.
+// viewKinds are the kinds of rows that a view mirrors.
 var viewKinds = []mvcc.Kind{mvcc.KindOwned, mvcc.KindDropped, mvcc.KindHorizon, mvcc.KindLevel, mvcc.KindLease, mvcc.KindMoments, mvcc.KindIndexes, mvcc.KindMove}
 
-// load takes in a row of one of these kinds.
+// load adds a row of one of the viewKinds.
 func (v *view) load(kind mvcc.Kind, key, value []byte) (err error) {
 	var of uint32
 	switch kind {
@@ -182,7 +182,7 @@ func (v *view) load(kind mvcc.Kind, key, value []byte) (err error) {
 	return err
 }
 
-// equal compares what rows say.
+// equal compares the parts of two views that are stored in rows.
 func (v *view) equal(o *view) bool {
 	return v.level == o.level && v.ordered == o.ordered && (v.level < placement.Level3 || v.shifted == o.shifted) && slices.Equal(v.moments, o.moments) && maps.Equal(v.since, o.since) &&
 		sameEntries(v.dropped, o.dropped) && maps.Equal(v.kept, o.kept) && sameEntries(v.horizons, o.horizons) &&
@@ -195,10 +195,9 @@ func sameEntries[V comparable](a, b cow.Map[placement.CollectionID, V]) bool {
 
 // decodeLevel reads the row of the cluster level:
 //
-//	| format u8 = 1 | level u64 | from level 2 on: ordered u64 |
+//	| format u8 = 1 | level u64 | from level 2 on: changeLogStart u64 |
 //
-// One of level 2 without the second number is of a build between two releases,
-// which noted no changes.
+// A row of level 2 without the second number comes from an unreleased build that had no change log.
 func (v *view) decodeLevel(row []byte, level *uint64) error {
 	if len(row) == 1+8 {
 		return decodeSmall("cluster level", row, level)
@@ -208,7 +207,7 @@ func (v *view) decodeLevel(row []byte, level *uint64) error {
 
 // decodeDropped reads the row of a dropped collection:
 //
-//	| format u8 = 1 | while a hold keeps what it had: dropped at u64 |
+//	| format u8 = 1 | while a lease retains it: timestamp of the drop u64 |
 func (v *view) decodeDropped(c placement.CollectionID, row []byte) error {
 	v.dropped.Set(c, struct{}{})
 	if len(row) == 1 {
@@ -220,7 +219,7 @@ func (v *view) decodeDropped(c placement.CollectionID, row []byte) error {
 	return err
 }
 
-// own adds a partition; it says whether that is new.
+// own adds an owned partition, and reports whether it is new.
 func (v *view) own(p placement.PartitionID, epoch placement.Epoch) bool {
 	if _, ok := v.since[p]; ok {
 		return false
@@ -231,13 +230,13 @@ func (v *view) own(p placement.PartitionID, epoch placement.Epoch) bool {
 	return true
 }
 
-// comes notes that a partition has come with an entry.
+// noteArrival records that a partition has arrived at a log index.
 func (v *view) comes(p placement.PartitionID, entry uint64) {
 	v.came[p], v.cameLast = entry, entry
 }
 
-// isDropped says that a collection was dropped, or what it holds entries of. An index that the group
-// does not know may also be one of which it will hear in a moment.
+// isDropped reports whether a collection was dropped. For a collection of unique index entries, it reports that of
+// their collection or index. An index that the group does not know yet also counts as dropped.
 func (v *view) isDropped(c placement.CollectionID) bool {
 	if id, ofIndex := unique.OfIndex(c); ofIndex {
 		_, x := v.indexed(id)
@@ -246,14 +245,13 @@ func (v *view) isDropped(c placement.CollectionID) bool {
 	return v.dropped.Has(unique.OfFields(c))
 }
 
-// check refuses what the group does not own, or was sent by a map from before
-// it did.
+// check reports whether the group owns a partition, and has owned it since the epoch of a request or earlier.
 func (v *view) check(p placement.PartitionID, epoch placement.Epoch) bool {
 	since, ok := v.since[p]
 	return ok && epoch >= since || mutant.On(mutant.EpochUnchecked) || mutant.On(mutant.MoveFenceServes) && v.moves[p].phase == MoveFenced
 }
 
-// why words a refusal by check.
+// notOwnedDetail describes why check has failed.
 func (v *view) why(g placement.GroupID, p placement.PartitionID, epoch placement.Epoch) string {
 	if since, ok := v.since[p]; ok {
 		return fmt.Sprintf("%s owns partition %d since epoch %d, the request was routed at %d", g, p, since, epoch)
@@ -264,7 +262,7 @@ func (v *view) why(g placement.GroupID, p placement.PartitionID, epoch placement
 	return fmt.Sprintf("%s does not own partition %d", g, p)
 }
 
-// countKey is what counts are kept by.
+// countKey identifies a collection in a partition.
 type countKey struct {
 	partition  placement.PartitionID
 	collection placement.CollectionID
@@ -274,21 +272,21 @@ func (k countKey) compare(o countKey) int {
 	return cmp.Or(cmp.Compare(k.partition, o.partition), cmp.Compare(k.collection, o.collection))
 }
 
-// counts are kept, never scanned.
+// counts are counters that Apply maintains, so that no scan is needed.
 type counts struct {
 	docs  uint64 // live documents
 	bytes uint64 // of their IDs and bodies
 	rows  uint64 // versions, tombstones included
 }
 
-// size is what all versions take, about: those of the past are taken to be as
-// large as the living, or of a quarter KiB if none lives.
+// size estimates the bytes of all versions, from the size that superseded assumes.
 func (c counts) size() uint64 {
 	_, one := c.superseded()
 	return c.rows * one
 }
 
-// superseded is how many versions are of the past, and how large one of them is taken to be.
+// superseded returns the number of superseded versions and tombstones, and estimates the size of one: that of an
+// average live document, or 256 bytes if there is none.
 func (c counts) superseded() (versions, size uint64) {
 	if size = 256; c.docs > 0 {
 		size = c.bytes/c.docs + 1
@@ -306,12 +304,12 @@ func (c *counts) decode(b []byte) error {
 	return decodeSmall("counts", b, &c.docs, &c.bytes, &c.rows)
 }
 
-// An answer is remembered under its request ID:
+// The result that is stored under a request ID:
 //
 //	| flags u8 | version uvarint | time, created u64 | code u16 | detail length u8 | detail | document |
 //
-// The code and the detail are there if it is a refusal; the version is the
-// refusal's then. The document is what is left, if there is one.
+// Only a rejection has the code and the detail, and version is then that of the error. The optional document takes
+// the remaining bytes.
 const (
 	answerCreated   = 1 << 0
 	answerHasDoc    = 1 << 1
@@ -320,7 +318,7 @@ const (
 	maxAnswerDetail = 255
 )
 
-// KeptDetail is as much of a refusal's detail as is remembered: a retry is told the same.
+// TruncateDetail truncates the detail of a rejection to what is stored, so that a retry gets the same text.
 func KeptDetail(detail string) string {
 	if len(detail) <= maxAnswerDetail {
 		return detail
@@ -328,7 +326,7 @@ func KeptDetail(detail string) string {
 	return strings.ToValidUTF8(detail[:maxAnswerDetail], "")
 }
 
-// answerLen is how many bytes appendAnswer appends.
+// resultLen returns the number of bytes that appendResult appends.
 func answerLen(r *Result, keepDoc bool) int {
 	n, version := 1+1+8+8, r.Wire.Version
 	if r.Wire.Error != nil {
@@ -344,8 +342,8 @@ func answerLen(r *Result, keepDoc bool) int {
 	return n
 }
 
-// appendAnswer appends what a retry needs to get the same answer. keepDoc says
-// that the document cannot be had from the retry itself.
+// appendResult encodes what a retry needs to get the same result. keepDoc includes the document, for a retry that
+// does not carry it.
 func appendAnswer(dst []byte, r *Result, keepDoc bool) []byte {
 	var flags byte
 	version := r.Wire.Version
@@ -376,7 +374,7 @@ func appendAnswer(dst []byte, r *Result, keepDoc bool) []byte {
 	return dst
 }
 
-// decodeAnswer makes the result of a retry. The document is copied out of b.
+// decodeResult decodes a stored result, marked as a duplicate. It copies the document out of b.
 func decodeAnswer(b []byte, r *Result) error {
 	if len(b) > 0 && b[0]&^answerFlags != 0 {
 		return fmt.Errorf("fsm: answer with flags %#x: %w", b[0], ErrNewer)
@@ -401,7 +399,7 @@ func decodeAnswer(b []byte, r *Result) error {
 	return nil
 }
 
-// memory is everything the machine keeps in memory, as the rows say.
+// memory is the in-memory state of a Machine, as loaded from the rows.
 type memory struct {
 	meta   meta
 	audit  auditState
@@ -412,7 +410,7 @@ type memory struct {
 	txns   lockTable
 }
 
-// loadMemory reads it.
+// loadMemory reads a group's in-memory state from its rows.
 func loadMemory(e *mvcc.Engine, g placement.GroupID) (mem *memory, err error) {
 	r, err := e.NewReader(g, false)
 	if err != nil {
@@ -453,7 +451,7 @@ func loadMemory(e *mvcc.Engine, g placement.GroupID) (mem *memory, err error) {
 	each(mvcc.KindAuditState, func(key, value []byte) error {
 		return errors.Join(mvcc.DecodeNumbered(key), mem.audit.decode(value))
 	})
-	// Rows of partitions that come or go are nothing to remember.
+	// Ignore the rows of partitions that are arriving or leaving.
 	maps.DeleteFunc(mem.counts, func(k countKey, _ counts) bool { _, owned := mem.view.since[k.partition]; return !owned })
 	maps.DeleteFunc(mem.gone, func(k countKey, _ uint64) bool { _, owned := mem.view.since[k.partition]; return !owned })
 	if err == nil {

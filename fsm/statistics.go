@@ -13,27 +13,24 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Statistics of indexes are for planning only. Each replica makes its own from the entries
-// that it has stored: it goes through an index once, a slice at a time, and again when the
-// collection has changed. They are in memory, never in the log, and Apply does not look at
-// them. So replicas may differ in them, and after a start they are made again: first those of
-// indexes that queries ask for.
+// Index statistics serve only the planner. Each replica computes its own from its stored entries: it scans an index
+// in slices, and again when the collection has changed. They are kept in memory, never in the log, and Apply does not
+// use them. So they may differ between replicas. After a restart they are recomputed, first for the indexes that
+// queries use.
 
 const (
-	// learnAtOnce is how many documents a collection has in a group at most for a query to
-	// make its statistics itself. That takes it about a millisecond. Of a larger one a query
-	// reads a slice as long as there are none, or none that are good (overdue): a replica that
-	// does not lead has nobody else who does it.
+	// maxInlineStatsDocs is the largest number of documents in a group for which a query computes the statistics
+	// itself, which takes about a millisecond. For a larger collection, a query scans one slice while the statistics
+	// are missing or overdue, because a follower has no maintenance loop that would.
 	learnAtOnce = 2000
-	// learnAgain is how long statistics are good while others write, if the number of
-	// documents does not change by a fifth.
+	// statsMaxAge is how long statistics stay valid under writes, unless the number of documents changes by a fifth.
 	learnAgain = 10 * time.Minute
-	// overdue is how many times as old statistics are, or as far from the number of documents,
-	// if no leader's maintenance makes them anew.
+	// overdueFactor multiplies both of these limits. Statistics that exceed the result are overdue: no leader's
+	// maintenance loop is refreshing them.
 	overdue = 3
 )
 
-// statistics are those of a machine's indexes.
+// statistics holds the statistics of a replica's indexes.
 type statistics struct {
 	plans plan.Cache
 
@@ -43,30 +40,30 @@ type statistics struct {
 	pending map[placement.IndexID]struct{} // guarded by mu
 	unseen  placement.IndexID              // guarded by mu; missing has noted no index from this one on
 
-	// passing is held by whoever goes through an index.
+	// scanMu is held by the goroutine that scans an index.
 	passing sync.Mutex
 }
 
 type indexStats struct {
-	now  *plan.Stats   // nil: there are none yet; never changed
-	docs uint64        // that the collection had then
-	at   hlc.Timestamp // the group's clock then
-	// wanted: a query asked for them when they were missing or old.
+	now  *plan.Stats   // immutable; nil: not computed yet
+	docs uint64        // documents of the collection when now was computed
+	at   hlc.Timestamp // the group clock at that time
+	// wanted is set if a query has found them missing or stale.
 	wanted bool
 
-	// Of a pass through the entries; nil: there is none. Guarded by passing.
+	// The state of a scan in progress; nil: there is none. Guarded by scanMu.
 	counter *plan.Counter
 	from    []byte
 }
 
-// old says that statistics are to be made anew: that they are so many times as old, or as far from
-// the number of documents, as they may be.
+// isStale reports whether the statistics are missing, or exceed the limit of their age or of the change in the number
+// of documents. Both limits are multiplied by times.
 func (s *indexStats) old(docs uint64, now hlc.Timestamp, times uint64) bool {
 	less, more := min(docs, s.docs), max(docs, s.docs)
 	return s.now == nil || more-less > times*(less/5+10) || now.Time().Sub(s.at.Time()) > time.Duration(times)*learnAgain
 }
 
-// indexLocked is what is known of an index.
+// indexLocked returns the state of an index, which it creates if necessary.
 func (s *statistics) indexLocked(id placement.IndexID) *indexStats {
 	if s.of == nil {
 		s.of, s.pending = make(map[placement.IndexID]*indexStats), make(map[placement.IndexID]struct{})
@@ -77,7 +74,8 @@ func (s *statistics) indexLocked(id placement.IndexID) *indexStats {
 	return s.of[id]
 }
 
-// know gives a collection's indexes their statistics, and notes which are missed.
+// attachStatistics sets the statistics of a collection's indexes, and marks the missing and stale ones as wanted. It
+// may scan a slice itself; see maxInlineStatsDocs.
 func (m *Machine) know(indexes []plan.Index, docs uint64) error {
 	s := &m.stats
 	missing, alone := false, false
@@ -109,9 +107,9 @@ func (m *Machine) know(indexes []plan.Index, docs uint64) error {
 	return nil
 }
 
-// LearnIndexes goes on with the statistics of indexes that queries ask for, and answers how
-// many entries it has read: none if there is nothing to do. It does not begin another pass
-// when it has read most. With wait false it leaves the work to whoever is at it.
+// UpdateStatistics continues computing the missing and wanted statistics. It returns the number of entries that it
+// has read, which is 0 if there is nothing to do. It stops after about most entries. Without wait, it returns at once
+// if another goroutine is scanning.
 func (m *Machine) LearnIndexes(most int, wait bool) (read int, err error) {
 	s := &m.stats
 	if wait {
@@ -135,8 +133,7 @@ func (m *Machine) LearnIndexes(most int, wait bool) (read int, err error) {
 	return read, nil
 }
 
-// missing are the indexes to go through: those that a query asked for come first, then those
-// without any statistics.
+// missing returns the indexes to scan: first those that a query wants, then those without statistics.
 func (s *statistics) missing(v *view) (todo []placement.IndexID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -175,7 +172,7 @@ func (s *statistics) missing(v *view) (todo []placement.IndexID) {
 	return append(todo, later...)
 }
 
-// learn goes on with a pass through the entries of one index.
+// scanStatistics continues the scan of one index.
 func (m *Machine) learn(c placement.CollectionID, x *groupIndex, most int) (read int, err error) {
 	s := &m.stats
 	s.mu.Lock()
@@ -221,7 +218,7 @@ func (m *Machine) learn(c placement.CollectionID, x *groupIndex, most int) (read
 	return read, nil
 }
 
-// PlanStats count what the group's cache of plans did.
+// PlanStats returns the counters of the group's plan cache.
 func (m *Machine) PlanStats() plan.CacheStats { return m.stats.plans.Stats() }
 
 // Plans returns the replica's plan cache.

@@ -11,7 +11,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// StoredQuery asks for everything that a partition stores of some collections, whatever their horizons.
+// StoredQuery selects everything that a partition stores of some collections, regardless of their horizons.
 type StoredQuery struct {
 	Partition   placement.PartitionID
 	Epoch       placement.Epoch
@@ -114,7 +114,7 @@ func (page *StoredPage) add(p placement.PartitionID, key, value []byte) error {
 	})
 }
 
-// eachResult visits the results in a row of one of the resultKinds.
+// eachResult visits the results in a row of one of the resultRowKinds.
 func eachResult(p placement.PartitionID, key, row []byte, fn func(requestKey, []byte) error) error {
 	if mvcc.Kind(key[groupBytes]) == mvcc.KindAnswers {
 		return eachAnswer(p, row, fn)

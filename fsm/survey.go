@@ -21,30 +21,45 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Bounds of a survey's findings.
+// Limits of a consistency check.
 const (
-	// Buckets is how many sums a partition's rows are spread over, so that a
-	// difference is found by listing a small part of them.
+	// Buckets is the number of checksums over which a partition's rows are distributed. So a differing row is found
+	// by listing a small fraction of them.
 	Buckets = 256
-	// MaxFaults is how many faults one survey names; it counts the others.
+	// MaxFaults is the number of faults that one check describes. It only counts the others.
 	MaxFaults = 16
-	// MaxRowSums is how many rows a listing has at most.
+	// MaxRowSums is the maximum number of rows in a listing.
 	MaxRowSums = 50_000
-	// maxSurveyCollections bounds the collections that are listed.
+	// maxCheckCollections limits the collections that are listed.
 	maxSurveyCollections = 20_000
-	// sampledGets is how many documents of a collection in a partition are also
-	// read one by one.
+	// sampledGets is the number of documents per collection and partition that are also read by point lookup.
 	sampledGets = 64
-	// countsHeld is how many kept counts are compared with their rows in one go.
+	// countsPerStep is the number of in-memory counts that are compared with their rows while Apply is blocked.
 	countsHeld = 64
 )
 
 // StatePartition stands for the rows that belong to no partition.
 const StatePartition = placement.PartitionID(math.MaxUint32)
 
-// Survey is a group's state at the end of one entry, kept to be added up while
-// the machine goes on. It pins tables and memory tables, so it is run soon and
-// closed. Run is called once, by one goroutine.
+// ConsistencyCheck checksums a replica's rows as of the end of one log entry.
+//
+// The digest covers what Apply has written, but not what the disk returns later. It cannot detect a flipped bit, or a
+// table that was restored from another time. So the replicas also compare their stored rows, while writes continue:
+//  1. The leader proposes a Mark. Its entry is a checkpoint, and ends the batch.
+//  2. Each replica pins its rows at that entry with two iterators (Options.OnMark). Unlike an engine snapshot,
+//     iterators survive the installation of a Raft snapshot.
+//  3. The owner of the Machine calls Run in the background, with a rate limit. Run computes one checksum for each
+//     partition, and one for each of its Buckets. It also reports the faults that one replica can detect alone, such
+//     as wrong counts, broken version chains and missing index entries.
+//  4. The caller compares the Findings of all replicas. For a bucket that differs, a second Mark lists the rows.
+//     Versions are immutable, so a differing one is still there, unless it was collected.
+//
+// Invariants:
+//   - Correct replicas store identical rows at the same log index, so their Findings are equal.
+//   - All versions of a document are in the same bucket.
+//   - A check changes no rows. It blocks Apply only briefly, to compare in-memory state with the rows.
+//
+// A check pins tables and memory tables, so it must be run and closed promptly. Run may be called only once.
 type Survey struct {
 	Mark  Mark
 	Index uint64
@@ -52,11 +67,11 @@ type Survey struct {
 	m    *Machine
 	meta meta
 	view *view
-	scan *mvcc.Reader // walks
-	get  *mvcc.Reader // looks documents up, in the same state
+	scan *mvcc.Reader // for scans
+	get  *mvcc.Reader // for lookups in the same state
 }
 
-// mark tells OnMark of an entry's marks.
+// mark calls Options.OnMark for each Mark of an entry.
 func (m *Machine) mark(index uint64, commands []Command) {
 	if m.onMark == nil {
 		return
@@ -68,7 +83,7 @@ func (m *Machine) mark(index uint64, commands []Command) {
 	}
 }
 
-// survey pins the state. Apply is under way, so nothing is written meanwhile.
+// newConsistencyCheck pins the state. It runs within Apply, so the group's rows cannot change meanwhile.
 func (m *Machine) survey(index uint64, k Mark) (*Survey, error) {
 	scan, err := m.engine.NewReader(m.group, false)
 	if err != nil {
@@ -83,37 +98,36 @@ func (m *Machine) survey(index uint64, k Mark) (*Survey, error) {
 	return &Survey{Mark: k, Index: index, m: m, meta: m.meta, view: m.view.Load(), scan: scan, get: get}, nil
 }
 
-// Close lets go of the state.
+// Close releases the pinned state.
 func (s *Survey) Close() error { return errors.Join(s.scan.Close(), s.get.Close()) }
 
-// Findings are what a survey found. Between replicas everything but Faults
-// must be equal.
+// Findings are the result of a ConsistencyCheck. Everything except the faults must be equal on all replicas.
 type Findings struct {
 	Index      uint64 // of the mark's entry
 	Partitions []PartitionSum
-	// Collections are what the partitions hold, added up over them, in order.
+	// Collections has the totals over the checked partitions, ordered by ID.
 	Collections []CollectionStats
-	Requests    uint64 // answers that are remembered
+	Requests    uint64 // stored results
 	Owned       []placement.PartitionID
-	RequestsAt  hlc.Timestamp    // the horizon of request IDs
-	HistoryAt   []HistoryHorizon // and of histories; with Mark.State
+	RequestsAt  hlc.Timestamp    // the request horizon
+	HistoryAt   []HistoryHorizon // the history horizons; only with Mark.State
 
-	// Rows are the bucket that Mark.Bucket asks for, in order of their keys.
-	// Cut says that there were more than MaxRowSums.
+	// Rows lists the bucket that Mark.Bucket selects, in key order. Truncated reports that it has more than
+	// MaxRowSums rows.
 	Rows []RowSum
 	Cut  bool
 
-	// Faults are what is wrong with this replica by itself.
+	// Faults are the inconsistencies within this replica.
 	Faults      []Fault
-	FaultsFound uint64 // those named included
+	FaultsFound uint64 // including those in Faults
 }
 
-// PartitionSum adds up one partition's rows.
+// PartitionSum has the checksums of one partition's rows.
 type PartitionSum struct {
 	Partition placement.PartitionID // or StatePartition
 	Rows      uint64
-	Sum       uint64          // of all rows in their order
-	Buckets   [Buckets]uint64 // of the rows in each, whatever their order
+	Sum       uint64          // of all rows; depends on their order
+	Buckets   [Buckets]uint64 // of the rows in each bucket; independent of their order
 }
 
 // RowSum is one row of a listing.
@@ -122,41 +136,40 @@ type RowSum struct {
 	Sum uint64
 }
 
-// Fault is something that no correct replica has.
+// Fault is an inconsistency that no correct replica has.
 type Fault struct {
-	Partition  placement.PartitionID // StatePartition: of none
+	Partition  placement.PartitionID // StatePartition: none
 	Collection placement.CollectionID
 	ID         string
 	Text       string
 }
 
-// run is the work of one Run.
+// checkRun holds the state of one call of Run.
 type run struct {
 	*Survey
 	ctx  context.Context
 	pace func(bytes int) error
 	out  *Findings
-	read int // bytes since pace was called
+	read int // bytes since the last call of throttle
 
 	part   *PartitionSum
 	stats  map[placement.CollectionID]*CollectionStats
-	byPart map[countKey]counts // of the partition that is walked
+	byPart map[countKey]counts // of the current partition
 	order  orderCheck          // of its changes
 	keys   index.Keys
 
 	unchecked []countKey // not yet compared with memory
 }
 
-// paceBytes is how often pace is called, and rowCharge what a row counts for
-// beside its bytes: with small rows it is the processor that is used up.
+// throttleBytes is the number of bytes between two calls of throttle. rowCharge is what a row counts besides its
+// size, because small rows are limited by the CPU.
 const (
 	paceBytes = 256 << 10
 	rowCharge = 512
 )
 
-// Run adds the rows up and checks what can be checked in one replica. pace is
-// called with the bytes read since its last call; it may wait, and its error
-// ends the run.
+// Run computes the checksums, and looks for faults within this replica. It calls throttle periodically with the bytes
+// read since the last call. throttle may block, and its error ends the run.
 func (s *Survey) Run(ctx context.Context, pace func(bytes int) error) (*Findings, error) {
 	r := &run{Survey: s, ctx: ctx, pace: pace, out: &Findings{Index: s.Index}, stats: map[placement.CollectionID]*CollectionStats{}}
 	if s.Mark.State {
@@ -187,7 +200,7 @@ func (s *Survey) Run(ctx context.Context, pace func(bytes int) error) (*Findings
 		return nil, err
 	}
 	for _, c := range r.stats {
-		if _, kept := r.view.kept[c.Collection]; !kept { // which the catalog does not know any more
+		if _, kept := r.view.kept[c.Collection]; !kept { // the catalog no longer has a retained collection
 			r.out.Collections = append(r.out.Collections, *c)
 		}
 	}
@@ -198,7 +211,7 @@ func (s *Survey) Run(ctx context.Context, pace func(bytes int) error) (*Findings
 	return r.out, nil
 }
 
-// fault notes what is wrong.
+// fault records a Fault.
 func (r *run) fault(p placement.PartitionID, c placement.CollectionID, id, format string, args ...any) {
 	r.out.FaultsFound++
 	if len(r.out.Faults) < MaxFaults {
@@ -206,7 +219,7 @@ func (r *run) fault(p placement.PartitionID, c placement.CollectionID, id, forma
 	}
 }
 
-// begin starts a partition's sum, end finishes it.
+// begin starts a partition's checksum, and end finishes it.
 func (r *run) begin(p placement.PartitionID) { r.part = &PartitionSum{Partition: p} }
 
 func (r *run) end() {
@@ -214,7 +227,7 @@ func (r *run) end() {
 	r.part = nil
 }
 
-// row takes one row in. Versions of one document share a bucket.
+// row adds a row to the checksums. The versions of one document share a bucket.
 func (r *run) row(key, value []byte) error {
 	if err := r.took(rowCharge + len(key) + len(value)); err != nil {
 		return err
@@ -246,7 +259,7 @@ func (r *run) row(key, value []byte) error {
 	return nil
 }
 
-// took counts what was read and waits if that is too much.
+// charge counts bytes that were read, and calls throttle after every throttleBytes.
 func (r *run) took(n int) error {
 	if r.read += n; r.read < paceBytes {
 		return nil
@@ -258,15 +271,15 @@ func (r *run) took(n int) error {
 	return r.pace(n)
 }
 
-// state takes the rows that belong to no partition, compares them with the
-// machine's memory, and looks for keys that belong to nobody.
+// state checksums the rows that belong to no partition, compares them with the in-memory state, and searches for
+// unowned keys.
 func (r *run) state() error {
 	r.begin(StatePartition)
 	rows := newView()
 	var stored meta
 	var chain auditState
 	var records *audit.Verifier
-	// The order counts: all rows have one sum, and the nodes may be of two versions.
+	// The order of the kinds must not change: the checksum depends on it, and replicas may run different releases.
 	for _, kind := range slices.Concat([]mvcc.Kind{mvcc.KindTail}, viewKinds, []mvcc.Kind{mvcc.KindAuditState, mvcc.KindAudit}) {
 		start, end := mvcc.KindSpan(r.m.group, kind)
 		err := r.scan.Each(start, end, func(key, value []byte) error {
@@ -296,7 +309,7 @@ func (r *run) state() error {
 			return err
 		}
 	}
-	if records == nil { // none is there, and none may be missing
+	if records == nil { // there are no records; verify that none is missing
 		records = audit.NewVerifier("audit log", chain.kept)
 	}
 	for _, f := range records.End(chain.head) {
@@ -330,8 +343,7 @@ func (r *run) state() error {
 	return r.strangers()
 }
 
-// strangers jumps over the group's keys, and finds those of partitions that
-// the group does not own and of kinds that are not known.
+// checkUnownedKeys seeks through the group's keys, and reports those of unowned partitions and of unknown kinds.
 func (r *run) strangers() error {
 	start, _ := mvcc.GroupSpan(r.m.group)
 	for key := start; ; {
@@ -369,8 +381,8 @@ func (r *run) strangers() error {
 	}
 }
 
-// partition takes one partition's rows: counts, documents, requests. The mark
-// has sealed the group's tail, so none of it is elsewhere.
+// partition checksums and checks one partition's rows. The Mark was a checkpoint, so the entry metadata has nothing
+// of the partition.
 func (r *run) partition(p placement.PartitionID) error {
 	r.begin(p)
 	r.byPart, r.order = map[countKey]counts{}, orderCheck{}
@@ -433,7 +445,7 @@ func (r *run) partition(p placement.PartitionID) error {
 	return errors.Join(r.memory(countsHeld), r.goneMemory(p))
 }
 
-// txn looks at one record of a transaction.
+// txn checks one transaction record.
 func (r *run) txn(p placement.PartitionID, key, value []byte) {
 	_, role, time, random, err := mvcc.DecodeTxnKey(key)
 	id := txn.ID{Time: time, Random: random}
@@ -462,11 +474,11 @@ func (c counts) String() string {
 	return fmt.Sprintf("%d documents of %d bytes in %d versions", c.docs, c.bytes, c.rows)
 }
 
-// documents takes the partition's documents with all their versions.
+// documents checksums and checks all versions of a partition's documents.
 func (r *run) documents(p placement.PartitionID) error {
 	start := mvcc.AppendNumbered(nil, r.m.group, mvcc.KindDocument, uint32(p))
 	var (
-		last  []byte // the document of the version before, as a key
+		last  []byte // key of the previous version's document
 		above mvcc.Row
 		gets  = map[placement.CollectionID]int{}
 	)
@@ -554,7 +566,7 @@ func (r *run) version(p placement.PartitionID, k *mvcc.DocumentKey, row *mvcc.Ro
 	r.byPart[ck] = n
 }
 
-// getAgain reads a document the way a get does, and compares.
+// compareGet checks that a point lookup finds the same version as the scan.
 func (r *run) getAgain(p placement.PartitionID, k *mvcc.DocumentKey, walked *mvcc.Row, doc []byte) error {
 	got, found, err := r.get.Newest(doc)
 	switch {
@@ -570,7 +582,7 @@ func (r *run) getAgain(p placement.PartitionID, k *mvcc.DocumentKey, walked *mvc
 	return nil
 }
 
-// walkAgain counts the partition's documents the way a scan does.
+// compareScan checks that a scan like a query's finds the same number of documents.
 func (r *run) walkAgain(p placement.PartitionID) error {
 	for k, n := range r.byPart {
 		spec := mvcc.Scan{Group: r.m.group, Partitions: []placement.PartitionID{p}, Collection: k.collection}
@@ -583,14 +595,14 @@ func (r *run) walkAgain(p placement.PartitionID) error {
 		case live != n.docs:
 			r.fault(p, k.collection, "", "a scan finds %d documents, gets find %d", live, n.docs)
 		}
-		if err := r.took(int(min(n.bytes, paceBytes))); err != nil { // it was read a moment ago
+		if err := r.took(int(min(n.bytes, paceBytes))); err != nil { // a reduced charge: the rows were just read
 			return err
 		}
 	}
 	return nil
 }
 
-// request checks one answer that is remembered in a row of its own.
+// request checks a result that is stored in its own row.
 func (r *run) request(p placement.PartitionID, key, value []byte) {
 	if len(key) != mvcc.RequestKeyLen {
 		r.out.Requests++
@@ -608,8 +620,8 @@ func (r *run) request(p placement.PartitionID, key, value []byte) {
 	r.answer(p, &k, answer)
 }
 
-// answers checks a row of sealed ones. Some of them may be below the horizon:
-// the row goes when all are.
+// checkResults checks a row of checkpointed results. Some may be below the request horizon, because the row is
+// deleted only when all are.
 func (r *run) answers(p placement.PartitionID, key, value []byte) {
 	_, last, first, index, err := mvcc.DecodeAnswersKey(key)
 	switch {
@@ -639,8 +651,7 @@ func (r *run) answers(p placement.PartitionID, key, value []byte) {
 	}
 }
 
-// answer checks one answer and counts it, if it is not below the horizon; or the
-// end of a transaction, which does not count.
+// checkResult checks one result or transaction outcome. It counts the results that are not below the request horizon.
 func (r *run) answer(p placement.PartitionID, k *requestKey, answer []byte) {
 	request := subjectOf(answer) == ofRequest
 	if hlc.Timestamp(k.time()) >= r.meta.requests && request {

@@ -15,10 +15,10 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// free lets a survey read as fast as it can.
+// free is a throttle that never waits.
 func free(int) error { return nil }
 
-// surveys makes a replica run every mark's survey and keep what it found.
+// surveys makes a replica run the consistency check of every mark, and keep the findings.
 func surveys(r *replica) *[]*Findings {
 	found := &[]*Findings{}
 	r.onMark = func(index uint64, k Mark, pin func() (*Survey, error)) {
@@ -26,7 +26,7 @@ func surveys(r *replica) *[]*Findings {
 		if err != nil {
 			r.t.Fatal(err)
 		}
-		// Apply's lock is held now, and a survey takes it for a moment.
+		// Apply's lock is held now, and a consistency check takes it briefly.
 		r.afterApply = append(r.afterApply, func() {
 			f, err := s.Run(context.Background(), free)
 			if err = errors.Join(err, s.Close()); err != nil {
@@ -41,9 +41,8 @@ func surveys(r *replica) *[]*Findings {
 	return found
 }
 
-// TestSurveysAgree runs one log with marks in it on machines that group it
-// differently, and one that goes on before its surveys run: they find the same
-// and no fault.
+// TestSurveysAgree applies one log with marks to state machines that batch it differently, and to one that continues
+// before its checks run. All have the same findings, and no fault.
 func TestSurveysAgree(t *testing.T) {
 	for seed := range rounds(uint64(30)) {
 		w := newWorkload(t, seed)
@@ -83,8 +82,7 @@ func TestSurveysAgree(t *testing.T) {
 	}
 }
 
-// planted is a replica with two documents of two versions, and one remembered
-// answer per write.
+// planted is a replica with two documents of two versions, and one stored result per write.
 func planted(t *testing.T) *replica {
 	r := newReplica(t, nil)
 	r.mustApply(mustEntry(t, 1, Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{1, 2}}}))
@@ -98,7 +96,7 @@ func planted(t *testing.T) *replica {
 	return r
 }
 
-// look is the survey of everything, now.
+// look runs a consistency check of the whole current state.
 func (r *replica) look(index uint64, bucket uint32) *Findings {
 	r.t.Helper()
 	found := surveys(r)
@@ -224,8 +222,7 @@ func TestSurveyFindsTheRow(t *testing.T) {
 	}
 }
 
-// TestSurveyStops: a survey ends when it is told to, and one of too many
-// partitions does not begin.
+// TestSurveyStops: a consistency check can be canceled, and one of too many partitions does not start.
 func TestSurveyStops(t *testing.T) {
 	r := newReplica(t, nil)
 	own := &Own{Epoch: 1}

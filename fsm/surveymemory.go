@@ -8,8 +8,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// memory compares the counts that reads are answered from with what is stored now, once at least so many are
-// unchecked. Apply waits for each step, which is short.
+// checkCachedCounts compares the in-memory counts with the currently stored ones, if at least least of them are
+// unchecked. Each step blocks Apply briefly.
 func (r *run) memory(least int) error {
 	if len(r.unchecked) < least {
 		return nil
@@ -23,15 +23,14 @@ func (r *run) memory(least int) error {
 	return nil
 }
 
-// inMemory reports whether memory describes a partition. It does not if the machine has halted,
-// or if the partition has left since the mark. applyMu is held.
+// inMemory reports whether the in-memory state describes a partition. It does not if the state machine has halted, or
+// if the partition has left since the Mark. The caller must hold applyMu.
 func (m *Machine) inMemory(p placement.PartitionID) bool {
 	_, owned := m.view.Load().since[p]
 	return owned && m.Err() == nil
 }
 
-// goneMemory compares the versions that new documents count on from with what
-// is stored now.
+// checkCollectedVersions compares Machine.collectedVersions with the currently stored rows.
 func (r *run) goneMemory(p placement.PartitionID) (err error) {
 	m := r.m
 	m.applyMu.Lock()
@@ -51,7 +50,7 @@ func (r *run) goneMemory(p placement.PartitionID) (err error) {
 		var version uint64
 		err := errors.Join(mvcc.DecodeNumbered(key, &q, &c), decodeSmall("collected versions", value, &version))
 		if err != nil {
-			return nil // it was named before
+			return nil // partition has reported this fault
 		}
 		stored[countKey{p, placement.CollectionID(c)}] = version
 		return nil
@@ -85,7 +84,7 @@ func (r *run) memoryOf(keys []countKey) (err error) {
 	if err != nil {
 		return err
 	}
-	young := map[countKey]counts{} // not sealed
+	young := map[countKey]counts{} // not checkpointed yet
 	for i := range rows {
 		err := rows[i].each(func(k countKey, c counts) { young[k] = c }, func(requestKey, []byte) error { return nil }, func(txnRow, []byte) error { return nil }, noChange)
 		if err != nil {

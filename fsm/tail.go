@@ -17,78 +17,85 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// What an entry changes beside documents is small and scattered: the scalar
-// state, some counts, an answer for each request, how transactions have ended,
-// the records of those that are under way. It is one row per entry, the entry's
-// tail:
+// The metadata row of an entry:
 //
-//	| format u8 | applied, term, clock, ceiling, requests, epoch, digest, youngest, sealed, before u64
+//	| format u8 | applied, term, clock, ceiling, requests, epoch, digest, newestRequest, lastCheckpoint, before u64
 //	| counts uvarint | that many: partition, collection, documents, bytes, rows uvarint
-//	| answers uvarint | that many: partition uvarint | time u64 | random 16 | length uvarint | answer, or an end (ends.go)
-//	| records uvarint | that many, in order: what u8 | partition uvarint | time u64 | random 16 | if set: length uvarint, record |
+//	| results uvarint | that many: partition uvarint | time u64 | random 16 | length uvarint | result or outcome
+//	| records uvarint | that many, in order: what u8 | partition uvarint | time u64 | random 16 |
+//	                    if set: length uvarint, record |
 //	| from cluster level 2 on: changes (changes.go)
 //
-// What happened to a record is its role (mvcc.RolePrepared or RoleCommitted),
-// and 0x80 if it was deleted.
-//
-// From time to time an entry seals: all counts and answers since the last seal
-// are written to rows of their own, by partition, and so are the records that
-// were set since then and are still there. Most are not: a transaction lives for
-// milliseconds. A record that has a row, by a seal or because it is long, loses
-// it in the entry that deletes it. So rows and tail are the records, each in one
-// of the two.
-//
-// What is between the seal (excluded) and the applied index is the tail of the
-// group: memory repeats it, and takes it from the rows when the machine is
-// opened. Their keys are the slots of a ring, so rows of sealed entries are
-// written over and need not be deleted. "before" is the applied index before
-// the entry: a row that is missing is noticed.
-//
-// Which entries seal follows from the log, not from the replica.
+// "what" is the record's role (mvcc.RolePrepared or mvcc.RoleCommitted), plus 0x80 if it was deleted. outcomes.go has
+// the format of an outcome. See entryMetadata for the protocol.
 const (
 	tailFormat    = 4
-	releasedTail  = 3 // the same without changes, at cluster level 1
-	answersFormat = 2 // of sealed ones
+	releasedTail  = 3 // the same without changes
+	answersFormat = 2 // of a row of checkpointed results
 	tailFields    = 10
 	tailFixed     = 1 + 8*tailFields
-	// tailEntries is how many indexes a tail covers at most: every row in it has
-	// a slot of its own.
+	// maxCheckpointInterval is the maximum number of log indexes between two checkpoints. Each of these entries needs
+	// its own slot in the ring.
 	tailEntries = mvcc.TailSlots
-	// tailAnswers is about how many answers and ends a tail has at most; one
-	// entry's may come on top.
+	// checkpointResults is the number of results and outcomes that triggers a checkpoint at the end of the entry.
 	tailAnswers = 4096
-	// maxTailAnswer is the longest answer that goes into a tail. A longer one (a
-	// document that the retry does not bring) has a row of its own.
+	// maxInlineResult is the size of the largest result that is stored in the entry metadata. A larger one, which
+	// contains a document that a retry does not carry, gets its own row.
 	maxTailAnswer = 512
-	// tailRecordBytes is about how large the records are that a tail sets and
-	// deletes, at most; one entry's may come on top.
+	// checkpointRecordBytes is the total size of the set and deleted transaction records that triggers a checkpoint
+	// at the end of the entry.
 	tailRecordBytes = 4 << 20
-	// maxTailRecord is the longest record of a transaction that goes into a tail.
-	// A longer one has a row of its own: mostly it is gone before it comes to a
-	// disk, and a tail's row is not.
+	// maxInlineRecord is the size of the largest transaction record that is stored in the entry metadata. A larger
+	// one gets its own row. That row is usually deleted before it is flushed, whereas a metadata row reaches the
+	// disk.
 	maxTailRecord = 1 << 10
-	// tailRecordHead is what a record is taken for on top of its length.
+	// recordOverhead is what each record counts toward checkpointRecordBytes, besides its length.
 	tailRecordHead = 32
 	recordDeleted  = 0x80
 )
 
-// tail is the group's tail in memory. It is of what the entry under way has
-// left, too. Readers look for answers beside Apply (shownTail).
+// entryMetadata holds the metadata of all entries since the last checkpoint, including the entry that is being
+// applied.
+//
+// Besides documents, an entry changes many small items: the scalar state, some counts, a result for each request,
+// transaction records and outcomes, and the change log. A row for each item would cost more than the documents, in
+// memory tables and in compactions. So these items are stored in two stages:
+//  1. Each entry writes all of its items into one metadata row. The key is a slot of a ring: the entry's index modulo
+//     mvcc.MetadataSlots. Apply also adds the items to this structure, where lookups find them.
+//  2. An entry becomes a checkpoint when a threshold is reached (applier.endEntry), or when a Mark, a move, an
+//     erasure or an index change requires it. It writes the accumulated items to per-partition rows, and its metadata
+//     row has only the scalar state. Most transaction records live for milliseconds, so they never get a row.
+//  3. A checkpoint ends its batch, and this structure is then emptied. Later entries overwrite the old slots, so
+//     these need no deletion.
+//
+// Crash recovery: the engine has no write-ahead log, so a crash loses its memory tables. But batches are atomic and
+// reach the disk in order, and an entry's metadata row is in the same batch as its other effects. So the disk has the
+// exact state after some entry, which is the one in the metadata row with the highest index. Open loads the
+// per-partition rows, and overlays the metadata rows after the last checkpoint. Raft then replays the later entries.
+// It truncates its log only below an index that Flush has returned.
+//
+// Invariants:
+//   - The log alone determines which entries are checkpoints, so all replicas store the same rows.
+//   - Checkpoints are at most mvcc.MetadataSlots indexes apart, so no slot is overwritten while it is needed.
+//   - Each metadata row names the preceding applied index (meta.before), so a missing row is detected.
+//   - A transaction record is either here or in its own row, never in both. The entry that deletes a record also
+//     deletes its row.
+//   - An item is readable in its row before it is removed from here (see publishedMetadata).
 type tail struct {
-	answers []byte                // encoded as in the rows, one after the other
-	count   int                   // of them
-	table   []uint32              // open addressing, at most half full: where in answers, plus one
-	counts  map[countKey]struct{} // which counts were changed
+	answers []byte                // encoded as in the metadata rows, concatenated
+	count   int                   // number of results
+	table   []uint32              // open addressing, at most half full: offset in results, plus one
+	counts  map[countKey]struct{} // counts that have changed
 	order   []uint64              // scratch of sorted
 
-	records     map[txnRow]struct{} // those that are there and have no row
-	recordBytes int                 // of all that were set or deleted, and their heads
+	records     map[txnRow]struct{} // live records that have no row of their own
+	recordBytes int                 // of all records that were set or deleted, with recordOverhead
 
 	changes changeList
 }
 
-// tableSize is what most tails have room in. An entry of commits over many
-// partitions leaves an end in each, so a table can grow.
+// tableSize is the initial size of the hash table. The table can grow, because a commit over many partitions stores
+// an outcome in each.
 const tableSize = 4 * tailAnswers // a power of two
 
 func (t *tail) reset() {
@@ -108,12 +115,12 @@ func (t *tail) reset() {
 	clear(t.records)
 }
 
-// hash is where to look for a request first.
+// hash returns the request's hash for entryMetadata.table.
 func (k *requestKey) hash() uint32 {
 	return binary.LittleEndian.Uint32(k[12:]) ^ uint32(k.partition())*0x9e3779b1
 }
 
-// begin encodes what comes before an answer.
+// begin indexes a new result and appends its header. The caller then appends length bytes.
 func (t *tail) begin(k *requestKey, length int) {
 	if 2*t.count >= len(t.table) {
 		t.grow()
@@ -144,8 +151,8 @@ func (t *tail) grow() {
 	}
 }
 
-// find is what the tail's first bytes say of an ID, if it is one of these
-// subjects.
+// find returns the result of one of the given kinds that is stored under an ID. It considers only the results that
+// begin below the offset first.
 func (t *tail) find(k *requestKey, of subject, first int) (answer []byte, found bool) {
 	mask := uint32(len(t.table) - 1)
 	for s := k.hash() & mask; t.table[s] != 0; s = (s + 1) & mask {
@@ -162,8 +169,8 @@ func (t *tail) find(k *requestKey, of subject, first int) (answer []byte, found 
 	return nil, false
 }
 
-// sorted is where the answers begin, by partition and then in their order: the
-// partition in the upper half.
+// sorted returns the results ordered by partition, then by log order. Each element has the partition in its upper
+// half, and the offset in its lower half.
 func (t *tail) sorted() []uint64 {
 	t.order = t.order[:0]
 	r := newTailReader(t.answers)
@@ -177,7 +184,7 @@ func (t *tail) sorted() []uint64 {
 	return t.order
 }
 
-// appendTailCounts appends one of a tail row's counts.
+// appendMetadataCounts appends one element of a metadata row's counts.
 func appendTailCounts(dst []byte, k countKey, c counts) []byte {
 	for _, v := range [...]uint64{uint64(k.partition), uint64(k.collection), c.docs, c.bytes, c.rows} {
 		dst = binary.AppendUvarint(dst, v)
@@ -185,7 +192,7 @@ func appendTailCounts(dst []byte, k countKey, c counts) []byte {
 	return dst
 }
 
-// record takes in what happened to a record; nil: it was deleted.
+// record notes that a transaction record was set or, if record is nil, deleted.
 func (t *tail) record(k txnRow, record []byte) {
 	if record == nil {
 		delete(t.records, k)
@@ -195,7 +202,7 @@ func (t *tail) record(k txnRow, record []byte) {
 	t.recordBytes += tailRecordHead + len(record)
 }
 
-// appendTailRecord appends what happened to a record.
+// appendMetadataRecord encodes that a transaction record was set or, if record is nil, deleted.
 func appendTailRecord(dst []byte, k txnRow, record []byte) []byte {
 	what := byte(k.role)
 	if record == nil {
@@ -209,12 +216,12 @@ func appendTailRecord(dst []byte, k txnRow, record []byte) []byte {
 	return field.AppendBytes(dst, record)
 }
 
-// tailReader takes a row of the tail apart, or one of sealed answers.
+// metadataReader decodes a metadata row, or a row of checkpointed results.
 type tailReader struct{ txn.Reader }
 
 func newTailReader(b []byte) tailReader { return tailReader{txn.NewReader(b)} }
 
-// answer reads one; the partition is in front of it in a tail's row only.
+// result reads a result and its key. If p is nil it also reads the partition, which only a metadata row stores.
 func (r *tailReader) answer(p *placement.PartitionID, k *requestKey) (answer []byte) {
 	if p == nil {
 		binary.BigEndian.PutUint32(k[:], r.Uvarint32())
@@ -225,7 +232,7 @@ func (r *tailReader) answer(p *placement.PartitionID, k *requestKey) (answer []b
 	return r.Bytes(len(r.B))
 }
 
-// record reads what happened to one.
+// record reads what appendMetadataRecord has written.
 func (r *tailReader) record() (k txnRow, record []byte) {
 	what := r.U8()
 	k.role = mvcc.Role(what &^ recordDeleted)
@@ -243,7 +250,7 @@ func (r *tailReader) record() (k txnRow, record []byte) {
 	return k, record
 }
 
-// tailRow is a row of the tail, taken apart. Its lists are parts of the row.
+// metadataRow is a partly decoded metadata row. rest aliases the row.
 type tailRow struct {
 	meta
 	format byte
@@ -266,7 +273,7 @@ func (t *tailRow) decode(b []byte) error {
 	return err
 }
 
-// each goes over what the row's entry left. A record is nil if it was deleted.
+// each visits the items of the row. A record is nil if it was deleted.
 func (t *tailRow) each(count func(countKey, counts), answer func(requestKey, []byte) error, record func(txnRow, []byte) error, changed func(countKey, hlc.Timestamp, []byte)) error {
 	r := newTailReader(t.rest)
 	for range r.Count(5, len(r.B)) {
@@ -298,12 +305,12 @@ func (t *tailRow) each(count func(countKey, counts), answer func(requestKey, []b
 	return nil
 }
 
-// rowSource is what a tail is read from.
+// rowSource is a reader or an export from which metadata rows are read.
 type rowSource interface {
 	Each(start, end []byte, fn func(key, value []byte) error) error
 }
 
-// readMeta is the newest scalar state in the rows.
+// readMeta returns the scalar state of the newest metadata row.
 func readMeta(src rowSource, g placement.GroupID) (newest meta, err error) {
 	start, end := mvcc.KindSpan(g, mvcc.KindTail)
 	err = src.Each(start, end, func(_, value []byte) error {
@@ -319,8 +326,8 @@ func readMeta(src rowSource, g placement.GroupID) (newest meta, err error) {
 	return newest, err
 }
 
-// readTail reads the scalar state and what is not sealed of the entries up to
-// it, in their order. floor is the clock at the last seal.
+// readMetadata returns the newest scalar state, and the metadata rows after the last checkpoint, in log order. floor
+// is the clock at that checkpoint.
 func readTail(src rowSource, g placement.GroupID) (newest meta, floor hlc.Timestamp, rows []tailRow, err error) {
 	start, end := mvcc.KindSpan(g, mvcc.KindTail)
 	err = src.Each(start, end, func(key, value []byte) error {
@@ -341,8 +348,7 @@ func readTail(src rowSource, g placement.GroupID) (newest meta, floor hlc.Timest
 	if err != nil {
 		return meta{}, 0, nil, err
 	}
-	// The row of the entry that sealed last is there: its slot is written over by an
-	// entry that seals.
+	// The row of the last checkpoint must exist, because only another checkpoint can overwrite its slot.
 	if i := slices.IndexFunc(rows, func(t tailRow) bool { return t.applied == newest.sealed }); i >= 0 {
 		floor = rows[i].clock
 	} else if newest.sealed != 0 {
@@ -360,8 +366,8 @@ func readTail(src rowSource, g placement.GroupID) (newest meta, floor hlc.Timest
 	return newest, floor, rows, nil
 }
 
-// load takes the rows into memory. Counts and records are laid over those that
-// are sealed.
+// load rebuilds the metadata from its rows. It overlays their counts and records on the checkpointed ones in kept and
+// txns.
 func (t *tail) load(floor hlc.Timestamp, rows []tailRow, kept map[countKey]counts, txns *lockTable) error {
 	t.reset()
 	t.changes.floor = floor
@@ -401,16 +407,16 @@ func (t *tail) load(floor hlc.Timestamp, rows []tailRow, kept map[countKey]count
 	return nil
 }
 
-// The applier's side.
+// The following functions are used by Apply.
 
-// setCounts changes kept counts.
+// setCounts changes the counts of a collection in a partition.
 func (a *applier) setCounts(k countKey, n counts) {
 	a.dirty[k] = n
 	a.touched = append(a.touched, k)
 	a.m.tail.counts[k] = struct{}{}
 }
 
-// remember keeps the answer to a request, until its horizon has passed.
+// storeResult stores the result of a request, until the request horizon passes its ID.
 func (a *applier) remember(id *api.RequestID, p placement.PartitionID, r *Result, keepDoc bool) error {
 	a.m.requests.add(id)
 	a.meta.youngest = max(a.meta.youngest, id.Time)
@@ -429,7 +435,7 @@ func (a *applier) remember(id *api.RequestID, p placement.PartitionID, r *Result
 	return nil
 }
 
-// rememberAlone keeps it in a row of its own.
+// storeLargeResult stores a result in its own row.
 func (a *applier) rememberAlone(id *api.RequestID, p placement.PartitionID, r *Result, keepDoc bool) error {
 	a.key = mvcc.AppendRequestKey(a.key[:0], a.m.group, p, id.Time, &id.Random)
 	a.row = appendAnswer(append(a.row[:0], smallFormat), r, keepDoc)
@@ -437,7 +443,7 @@ func (a *applier) rememberAlone(id *api.RequestID, p placement.PartitionID, r *R
 	return a.set(a.key, a.row)
 }
 
-// answerTo looks for the answer to a request, or for an end.
+// lookupResult searches the entry metadata, the batch and then the rows for a result or a transaction outcome.
 func (a *applier) answerTo(p placement.PartitionID, id *api.RequestID, of subject) (answer []byte, found bool, err error) {
 	k := requestKeyOf(p, id)
 	if answer, found = a.m.tail.find(&k, of, len(a.m.tail.answers)); found {
@@ -453,7 +459,7 @@ func (a *applier) answerTo(p placement.PartitionID, id *api.RequestID, of subjec
 	return storedAnswer(reader, a.m.group, p, id, of)
 }
 
-// storedAnswer looks for it in the rows, those of the tail left out.
+// storedResult searches the per-partition rows for a result or a transaction outcome.
 func storedAnswer(r *mvcc.Reader, g placement.GroupID, p placement.PartitionID, id *api.RequestID, of subject) (answer []byte, found bool, err error) {
 	if of&ofRequest != 0 {
 		row, found, err := r.Get(mvcc.AppendRequestKey(nil, g, p, id.Time, &id.Random))
@@ -478,9 +484,8 @@ func storedAnswer(r *mvcc.Reader, g placement.GroupID, p placement.PartitionID, 
 	return answer, found, err
 }
 
-// sealedAnswers goes over a partition's sealed rows that can have something of
-// this time, as long as fn wants more of them. What it is called with is part of
-// a row.
+// checkpointedResults visits the results in those checkpointed rows of a partition whose time span includes time. It
+// stops after the row in which fn returns false. The bytes passed to fn alias the row.
 func sealedAnswers(r *mvcc.Reader, g placement.GroupID, p placement.PartitionID, time uint64, fn func(requestKey, []byte) (more bool)) error {
 	start, end := mvcc.AnswersFrom(g, p, time)
 	return r.EachLazy(start, end, func(key []byte, value func() ([]byte, error)) (more bool, err error) {
@@ -500,7 +505,7 @@ func sealedAnswers(r *mvcc.Reader, g placement.GroupID, p placement.PartitionID,
 	})
 }
 
-// aloneAnswer is the answer in a row of its own.
+// largeResult returns the result in a row that storeLargeResult has written.
 func aloneAnswer(row []byte) ([]byte, error) {
 	switch {
 	case len(row) == 0:
@@ -513,13 +518,13 @@ func aloneAnswer(row []byte) ([]byte, error) {
 	return row[1:], nil
 }
 
-// Sealed answers and ends of one partition are in one row, in the order of the log:
+// A checkpoint writes the results and outcomes of one partition to one row, in log order:
 //
-//	| format u8 = 2 | count uvarint | that many: time u64 | random 16 | length uvarint | answer |
+//	| format u8 = 2 | count uvarint | that many: time u64 | random 16 | length uvarint | result |
 //
-// The key has the largest time, by which the row is forgotten, and the smallest.
+// The key has the largest request time, by which the row expires, and the smallest.
 
-// eachAnswer goes over a row of sealed answers. They are parts of it.
+// eachResultInRow visits a row of checkpointed results. The results alias the row.
 func eachAnswer(p placement.PartitionID, row []byte, fn func(requestKey, []byte) error) error {
 	if len(row) > 0 && row[0] > answersFormat {
 		return fmt.Errorf("fsm: sealed answers of format %d: %w", row[0], ErrNewer)
@@ -540,7 +545,7 @@ func eachAnswer(p placement.PartitionID, row []byte, fn func(requestKey, []byte)
 	return nil
 }
 
-// setRecord keeps a record of a transaction that is under way.
+// setRecord stores the record of a transaction in progress.
 func (a *applier) setRecord(k txnKey, role mvcc.Role, record []byte) error {
 	a.key = mvcc.AppendTxnKey(a.key[:0], a.m.group, k.partition, role, k.id.Time, &k.id.Random)
 	if len(record) > maxTailRecord {
@@ -551,7 +556,7 @@ func (a *applier) setRecord(k txnKey, role mvcc.Role, record []byte) error {
 	return nil
 }
 
-// deleteRecord drops it.
+// deleteRecord deletes a transaction record from the entry metadata, or deletes its row.
 func (a *applier) deleteRecord(k txnKey, role mvcc.Role) error {
 	a.key = mvcc.AppendTxnKey(a.key[:0], a.m.group, k.partition, role, k.id.Time, &k.id.Random)
 	row := txnRow{k, role}
@@ -563,22 +568,21 @@ func (a *applier) deleteRecord(k txnKey, role mvcc.Role) error {
 	return nil
 }
 
-// record notes in the tail what happened to a record.
+// record adds a set or, if record is nil, deleted transaction record to the entry's metadata.
 func (a *applier) record(k txnRow, record []byte) {
 	a.m.tail.record(k, record)
 	a.records = appendTailRecord(a.records, k, record)
 	a.recorded++
 }
 
-// foldAnswer folds a remembered answer, with its request. (One in a row of its
-// own is folded with the row.)
+// foldResult adds a stored result and its request ID to the digest. A large result is added with its row instead.
 func (a *applier) foldAnswer(b []byte) {
 	_, _ = a.digest.Write([]byte{opRemember})
 	_, _ = a.digest.Write(b)
 }
 
-// endEntry writes the entry's tail. It says whether the entry sealed what was
-// before it: the batch must be committed then, for lookups go to the rows.
+// endEntry writes the entry's metadata row, and reports whether the entry is a checkpoint. The caller must then
+// commit the batch, because later lookups read the checkpointed rows.
 func (a *applier) endEntry(seal bool) (sealed bool, err error) {
 	t := &a.m.tail
 	sealed = seal || a.meta.applied-a.meta.sealed >= a.m.tailEntries || t.count >= tailAnswers || t.recordBytes >= tailRecordBytes || len(t.changes.all) >= tailChanges
@@ -620,8 +624,8 @@ func (a *applier) endEntry(seal bool) (sealed bool, err error) {
 	return sealed, a.writer().Set(a.key, a.row)
 }
 
-// seal writes the tail's counts, answers and records to rows of their own.
-// Nothing of it is folded into the digest: it follows from what is.
+// checkpoint writes the accumulated counts, results and transaction records to per-partition rows. It does not change
+// the digest, which already covers these items.
 func (a *applier) seal() error {
 	t := &a.m.tail
 	b := a.writer()
@@ -686,8 +690,8 @@ func (a *applier) sealRecord(k txnRow) error {
 	return a.writer().Set(a.key, a.row)
 }
 
-// Remembered counts the answers that are kept, ends left out, by reading them.
-// Nothing may be applied meanwhile.
+// StoredResultCount counts the unexpired results, without transaction outcomes, by reading their rows. Apply must not
+// run concurrently.
 func (m *Machine) Remembered() (n int, err error) {
 	r, err := m.reader()
 	if err != nil {

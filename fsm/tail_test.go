@@ -22,8 +22,7 @@ type namedRow struct {
 	value []byte
 }
 
-// writtenTail is what a few entries leave: a tail's row, then one that seals,
-// and what it seals.
+// writtenTail returns the rows of a few entries: a metadata row, that of a checkpoint, and the checkpointed rows.
 func writtenTail(t *testing.T, level placement.Level) (rows []namedRow) {
 	r := newReplica(t, nil)
 	put := func(n uint64, p placement.PartitionID, id string, op api.WriteOp) Command {
@@ -65,7 +64,7 @@ func writtenTail(t *testing.T, level placement.Level) (rows []namedRow) {
 	return rows
 }
 
-// readAgain decodes a tail's row and encodes what it says.
+// readAgain decodes a metadata row and encodes it again.
 func readAgain(b []byte) ([]byte, error) {
 	var t tailRow
 	if err := t.decode(b); err != nil {
@@ -197,9 +196,8 @@ func FuzzDecodeAnswer(f *testing.F) {
 	})
 }
 
-// TestAnswersSurvive asks again for every answer: of the tail, sealed, in rows
-// of their own; later in the same machine, after a restart, and in a copy;
-// before and after a horizon.
+// TestAnswersSurvive retries every request, with results in the entry metadata, checkpointed, and in their own rows;
+// in the same state machine, after a restart, and after a Raft snapshot; before and after a horizon.
 func TestAnswersSurvive(t *testing.T) {
 	for seed := range rounds(uint64(20)) {
 		rng := rand.New(rand.NewPCG(seed, 11))
@@ -308,11 +306,11 @@ func TestAnswersSurvive(t *testing.T) {
 	}
 }
 
-// TestTailWithoutARow: a row of the tail that is lost is not passed over.
+// TestTailWithoutARow: a missing metadata row is detected.
 func TestTailWithoutARow(t *testing.T) {
 	r := newReplica(t, nil)
 	r.mustApply(mustEntry(t, 1, Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{1}}}))
-	for n := uint64(2); n < 6; n++ { // seals at 7 at the earliest
+	for n := uint64(2); n < 6; n++ { // no checkpoint before index 7
 		r.mustApply(mustEntry(t, n, Command{Ceiling: &Ceiling{To: hlc.Timestamp(n)}}))
 	}
 	b := r.engine.NewBatch(0)
@@ -359,10 +357,9 @@ func TestTailRing(t *testing.T) {
 	}
 }
 
-// TestTransactionsSurvive stops a machine after every entry and opens it again,
-// or a copy of it, while transactions are staged, prepared, confirmed, resolved,
-// aborted and forgotten between two seals and over them: what it has in memory,
-// stores and answers is what one that never stops has.
+// TestTransactionsSurvive restarts or copies a state machine after every entry, while transactions are staged,
+// prepared, confirmed, resolved, aborted and forgotten, between and across checkpoints. Its memory, rows and results
+// equal those of one that never stops.
 func TestTransactionsSurvive(t *testing.T) {
 	met := map[string]int{}
 	for seed := range testutil.Rounds[uint64](12, 3) {
@@ -450,8 +447,7 @@ func (m *Machine) toldReaders() string {
 	return sb.String()
 }
 
-// countRecords counts where the records of transactions are, and looks that
-// each is in one place.
+// countRecords counts where the transaction records are stored, and checks that each is in one place.
 func (r *replica) countRecords(met map[string]int) {
 	r.t.Helper()
 	rd, err := r.engine.NewReader(testGroup, false)
@@ -495,8 +491,7 @@ func (r *replica) countRecords(met map[string]int) {
 	}
 }
 
-// TestShortTransactionHasNoRow: what was begun and finished between two seals
-// never had a row of its own.
+// TestShortTransactionHasNoRow: a transaction that begins and ends between two checkpoints never gets its own row.
 func TestShortTransactionHasNoRow(t *testing.T) {
 	r := newTxnRig(t)
 	kinds := func(role mvcc.Role) (n int) {
@@ -531,8 +526,8 @@ func TestShortTransactionHasNoRow(t *testing.T) {
 	}
 }
 
-// TestTailRecordBytes: large records make an entry seal, the same one in a
-// machine that was opened in between.
+// TestTailRecordBytes: large records trigger a checkpoint, at the same entry even if the state machine was reopened
+// in between.
 func TestTailRecordBytes(t *testing.T) {
 	r := newReplica(t, nil)
 	m := r.openWhole()

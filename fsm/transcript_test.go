@@ -334,7 +334,7 @@ func (s *transcript) request(name string, time uint64) api.RequestID {
 	return id
 }
 
-// codes are as the answers print them.
+// codes are the names under which results print their codes.
 var codes = map[api.Code]string{
 	api.CodeBadRequest: "bad request", api.CodeBadDocument: "bad document", api.CodeBadUpdate: "bad update",
 	api.CodeBadID: "bad ID", api.CodeNotFound: "not found", api.CodeCollectionNotFound: "collection not found",

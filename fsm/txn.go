@@ -16,17 +16,44 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Bounds of what one group holds for transactions that are not decided.
+// Limits on the prepared transactions of one group.
 const (
 	maxPrepared      = 20_000
 	maxPreparedBytes = 256 << 20
 )
 
-// Txn is one step of a transaction, at one partition. Exactly one of the
-// pointers is set.
+// Txn is one step of the commit protocol at one partition. Exactly one of the step pointers is set.
+//
+// A transaction must commit in all of its partitions or in none, although its coordinator can fail at any time, and
+// its messages can be repeated, delayed or reordered. So all protocol state is in the replicated state machines, and
+// every step is idempotent. Package txn drives the steps:
+//  1. Prepare: a participant validates its reads and evaluates its writes into intents. It then either stores a
+//     prepared record, which locks all of them (see lockTable), and votes yes with a prepare timestamp, or stores a
+//     no vote.
+//  2. Decide: the coordinator partition validates and writes its own part, and stores the decision. This is the
+//     commit point. In a parallel commit the coordinator partition prepares too ("stages"). The transaction is then
+//     committed once all partitions have prepared, and Confirm or Reject stores the decision.
+//  3. Resolve: a participant turns its intents into versions at the commit timestamp, or discards them. It releases
+//     its locks and stores the outcome Done.
+//  4. Forget: the coordinator partition deletes its list of participants. The decision stays under the transaction's
+//     ID.
+//
+// Commit does all of this in one command, if the group owns all partitions. PushTxn and Poll let a blocked reader or
+// the recovery determine an outcome without the coordinator.
+//
+// Invariants:
+//   - Votes and decisions are final. A repeated step finds the record or the stored outcome, so a delayed Prepare
+//     cannot lock again.
+//   - Outcomes expire at the request horizon, and an ID below it can neither prepare nor be decided anew. Prepared
+//     and committed records do not expire.
+//   - A prepared transaction can always commit: its locks keep its reads valid and its documents unchanged.
+//   - The commit timestamp is at or above every prepare timestamp. It may be below the group clock, but is above
+//     every version of the written documents.
+//   - Resolve raises the clock to the commit timestamp, so later writes to the unlocked documents are ordered after
+//     it.
 type Txn struct {
 	ID        txn.ID
-	Partition placement.PartitionID // a participant, or home
+	Partition placement.PartitionID // a participant, or the coordinator partition
 	Epoch     placement.Epoch
 
 	Prepare *Prepare
@@ -39,13 +66,14 @@ type Txn struct {
 	Reject  *Reject
 	Poll    *Poll
 
-	// Request is the write that a Commit or a Decide carries out; nil: none.
+	// Request is the single write that a Commit or a Decide executes, or nil.
 	Request *Request
 }
 
-// Prepare asks a participant for its vote: Prepared, or for ever Refused. With
-// participants it asks home for its own (Staged): when all of them have
-// prepared, and home has, the transaction is committed. Home's no is Aborted.
+// Prepare requests a participant's vote, which is Prepared or, permanently, VotedNo.
+//
+// With Participants, it stages the transaction at the coordinator partition, whose no vote is Aborted. A staged
+// transaction is committed once all of its participants have prepared.
 type Prepare struct {
 	Participants []placement.PartitionID
 
@@ -55,8 +83,8 @@ type Prepare struct {
 	Part     txn.Part
 }
 
-// Decide commits at home, if home's own part is valid: all participants have
-// voted yes, and MaxP is the largest of their prepare timestamps.
+// Decide commits a transaction at the coordinator partition, if that partition's own part is valid. All participants
+// have voted yes, and MaxP is the largest of their prepare timestamps.
 type Decide struct {
 	MaxP         hlc.Timestamp
 	Participants []placement.PartitionID
@@ -64,30 +92,31 @@ type Decide struct {
 	Bulk         *Bulk // replaces Part; nil: none
 }
 
-// Resolve tells a participant home's decision; At is the commit timestamp.
+// Resolve applies the decision at a participant. At is the commit timestamp.
 type Resolve struct {
 	Commit bool
 	At     hlc.Timestamp
 }
 
-// Settle asks home. Undecided, the transaction is aborted if Abort is set; else
-// home's clock is raised to Raise, so that it can only commit above.
+// PushTxn returns the status of a transaction at its coordinator partition. If the transaction is neither decided nor
+// staged, Abort aborts it. Without Abort, the clock is raised to Raise, so that it can commit only above that
+// timestamp.
 type Settle struct {
 	Abort bool
 	Raise hlc.Timestamp
 }
 
-// Commit is a whole transaction whose partitions are all this group's; the
-// command's own partition is home.
+// Commit commits a transaction in one phase. The group must own all of its partitions. Txn.Partition is the
+// coordinator partition.
 type Commit struct{ Parts []PartitionPart }
 
-// PartitionPart is what a transaction asks of one partition.
+// PartitionPart is a transaction's reads and writes in one partition.
 type PartitionPart struct {
 	Partition placement.PartitionID
 	Part      txn.Part
 }
 
-// Parts are what the step asks of partitions whose documents it reads or writes. t may be nil.
+// Parts yields the reads and writes that the step carries, by partition. t may be nil.
 func (t *Txn) Parts() iter.Seq2[placement.PartitionID, *txn.Part] {
 	return func(yield func(placement.PartitionID, *txn.Part) bool) {
 		switch {
@@ -114,27 +143,26 @@ func yieldParts(parts []PartitionPart, yield func(placement.PartitionID, *txn.Pa
 
 func (t *Txn) isBulk() bool { return t.Decide != nil && t.Decide.Bulk != nil }
 
-// Forget drops home's record of a commit: every participant has resolved it.
+// Forget deletes the coordinator partition's record of a commit, after every participant has resolved it.
 type Forget struct{}
 
-// Confirm tells home, which has staged it, that every participant has prepared:
-// At is the largest prepare timestamp of all, home's included.
+// Confirm tells the coordinator partition that every participant of a staged transaction has prepared. At is the
+// largest prepare timestamp, including that of the coordinator partition.
 type Confirm struct{ At hlc.Timestamp }
 
-// Reject tells home that a participant has refused: what is undecided or staged
-// is aborted.
+// Reject tells the coordinator partition that a participant has voted no. It aborts an undecided or staged
+// transaction.
 type Reject struct{}
 
-// Poll asks a participant whether it has prepared: Prepared, Refused, Done or
-// Expired. If it has not, it is to refuse from now on if Deny is set; else its
-// clock is raised to Raise, so that it can only prepare above, and it says None.
+// Poll returns a participant's state: Prepared, VotedNo, Done or Expired. If the participant has not voted, Deny
+// makes it vote no. Without Deny it returns None, and its clock is raised to Raise, so that it can prepare only above
+// that timestamp.
 type Poll struct {
 	Deny  bool
 	Raise hlc.Timestamp
 }
 
-// MessageTxn is the command of a message that carries no part: all but Prepare
-// and Decide.
+// MessageTxn returns the command for a message without a part: any step except Prepare and Decide.
 func MessageTxn(id txn.ID, m txn.Message) *Txn {
 	x := &Txn{ID: id, Partition: m.To}
 	switch m.Step {
@@ -284,7 +312,7 @@ func bit(v bool) byte {
 	return 0
 }
 
-// txnRoom is memory for a transaction's command, with the steps that are many.
+// txnBuffer holds a decoded Txn and its most frequent steps, to save allocations.
 type txnRoom struct {
 	txn     Txn
 	prepare Prepare
@@ -296,7 +324,7 @@ type txnRoom struct {
 func (d *entryDecoder) txn(kind commandKind) *Txn {
 	r := &d.Reader
 	if len(d.txns) == cap(d.txns) {
-		d.txns = make([]txnRoom, 0, cap(d.commands)) // commands point to the one before
+		d.txns = make([]txnRoom, 0, cap(d.commands)) // earlier commands keep the old array
 	}
 	d.txns = d.txns[:len(d.txns)+1]
 	room := &d.txns[len(d.txns)-1]
@@ -352,13 +380,13 @@ func (d *entryDecoder) txn(kind commandKind) *Txn {
 	return t
 }
 
-// txnRow names a record.
+// txnRow identifies a transaction record.
 type txnRow struct {
 	txnKey
 	role mvcc.Role
 }
 
-// txn runs one step of a transaction and folds its answer into the digest.
+// txn runs one step of a transaction, and adds its response to the digest.
 func (a *applier) txn(c *Command, r *Result) error {
 	t := c.Txn
 	refused := func(code api.Code, detail string) error {
@@ -433,7 +461,7 @@ func (a *applier) txn(c *Command, r *Result) error {
 	return nil
 }
 
-// reserve returns the earliest timestamp of a step. It leaves room for the positions of the step's txn.Order.
+// reserve returns the earliest timestamp of a step. It reserves timestamps for the positions of the step's txn.Order.
 func (a *applier) reserve(at hlc.Timestamp, t *Txn) hlc.Timestamp {
 	for _, p := range t.Parts() {
 		if o := p.Order; o.Inserts > 0 {
@@ -443,7 +471,7 @@ func (a *applier) reserve(at hlc.Timestamp, t *Txn) hlc.Timestamp {
 	return at
 }
 
-// prepare is a participant's vote, or home's own.
+// prepare casts the vote of a participant, or stages the transaction at the coordinator partition.
 func (a *applier) prepare(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	k := txnKey{t.Partition, t.ID}
 	if h := a.m.held.prepared[k]; h != nil {
@@ -483,7 +511,7 @@ func (a *applier) prepare(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	if mutant.On(mutant.ReadsUnlocked) {
 		rec.Reads, rec.Ranges = nil, nil
 	}
-	// The table outlives the entry: it has memory of its own.
+	// The lock table outlives the entry, so it needs its own copy of the record.
 	a.row = rec.Append(a.row[:0])
 	h, err := newHeld(k, bytes.Clone(a.row))
 	if err != nil {
@@ -493,7 +521,7 @@ func (a *applier) prepare(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	return txn.Answer{State: txn.Prepared, At: ts}, a.setRecord(k, mvcc.RolePrepared, a.row)
 }
 
-// staged is what home has said before of what it has staged.
+// staged returns the status of a transaction that is staged at this partition, and reports whether it is.
 func (a *applier) staged(k txnKey) (txn.Answer, bool) {
 	if h := a.m.held.prepared[k]; h != nil && len(h.rec.Participants) > 0 {
 		return h.staged(), true
@@ -501,13 +529,13 @@ func (a *applier) staged(k txnKey) (txn.Answer, bool) {
 	return txn.Answer{}, false
 }
 
-// decided is what home has said before.
+// decided returns the coordinator partition's stored decision, and reports whether there is one.
 func (a *applier) decided(k txnKey) (txn.Answer, bool, error) {
 	if rec := a.m.held.committed[k]; rec != nil {
 		return txn.Answer{State: txn.Committed, At: rec.At, Duplicate: true}, true, nil
 	}
 	if a.expired(k.id) {
-		return txn.Answer{}, false, nil // what is there still is as good as gone
+		return txn.Answer{}, false, nil // ignore an expired outcome whose row is not deleted yet
 	}
 	id := api.RequestID(k.id)
 	b, found, err := a.firstAnswer(k.partition, &id, ofRequest|ofHome)
@@ -519,8 +547,7 @@ func (a *applier) decided(k txnKey) (txn.Answer, bool, error) {
 	return answer, err == nil, err
 }
 
-// decideTxn is the commit point of a transaction that was not staged. A staged one
-// is committed when all have prepared.
+// decideTxn is the commit point of a transaction that was not staged.
 func (a *applier) decideTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	k := txnKey{t.Partition, t.ID}
 	known, err := a.knownRequest(t)
@@ -537,7 +564,7 @@ func (a *applier) decideTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	switch {
 	case a.expired(t.ID) || a.expiredRequest(t):
 		return txn.Answer{State: txn.Expired}, nil
-	case known != nil: // another attempt was first
+	case known != nil: // another attempt of the request has a result
 		a.end(k, txn.Aborted)
 		return txn.Answer{State: txn.Aborted, Duplicate: true, Write: known}, nil
 	}
@@ -570,8 +597,8 @@ func (a *applier) decideTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	return answer, err
 }
 
-// recordDecision makes a commit over several partitions known: to those who
-// settle it, and under its request ID.
+// recordDecision stores the commit of a transaction over several partitions: as a committed record, from which
+// recovery resolves the participants, and as a result under its ID.
 func (a *applier) recordDecision(k txnKey, c hlc.Timestamp, participants []placement.PartitionID) error {
 	if len(participants) > 0 {
 		rec := &txn.CommittedRecord{At: c, Participants: participants}
@@ -584,7 +611,7 @@ func (a *applier) recordDecision(k txnKey, c hlc.Timestamp, participants []place
 	return a.recordCommit(k, c)
 }
 
-// recordCommit remembers a commit under its request ID, in the entry of its effect.
+// recordCommit stores a commit under the transaction's ID, in the same entry as its effects.
 func (a *applier) recordCommit(k txnKey, c hlc.Timestamp) error {
 	if mutant.On(mutant.CommitUnrecorded) {
 		return nil
@@ -593,7 +620,7 @@ func (a *applier) recordCommit(k txnKey, c hlc.Timestamp) error {
 	return a.remember(&id, k.partition, &Result{Wire: api.WriteResult{Time: uint64(c)}}, false)
 }
 
-// resolve makes home's decision true at a participant.
+// resolve applies the decision at a participant.
 func (a *applier) resolve(t *Txn) (txn.Answer, error) {
 	k := txnKey{t.Partition, t.ID}
 	done := txn.Answer{State: txn.Done}
@@ -607,8 +634,7 @@ func (a *applier) resolve(t *Txn) (txn.Answer, error) {
 		return done, nil
 	}
 	if t.Resolve.Commit {
-		// Nothing at or below the commit timestamp is written any more once the
-		// locks are gone.
+		// Once the locks are released, new writes must get timestamps above the commit timestamp.
 		if !mutant.On(mutant.ClockUnraised) {
 			a.raise(t.Resolve.At)
 		}
@@ -619,7 +645,7 @@ func (a *applier) resolve(t *Txn) (txn.Answer, error) {
 	return done, a.release(h)
 }
 
-// release lets go of a prepared transaction, which has come to its end.
+// release deletes a prepared record and releases its locks. A participant also stores the outcome Done.
 func (a *applier) release(h *held) error {
 	a.change(lockChange{remove: h})
 	if err := a.deleteRecord(h.txnKey, mvcc.RolePrepared); err != nil || a.expired(h.id) || len(h.rec.Participants) > 0 {
@@ -629,7 +655,7 @@ func (a *applier) release(h *held) error {
 	return nil
 }
 
-// confirm tells the coordinator partition that its staged transaction is committed.
+// confirm commits a staged transaction at the coordinator partition.
 func (a *applier) confirm(t *Txn) (txn.Answer, error) {
 	k := txnKey{t.Partition, t.ID}
 	h := a.m.held.prepared[k]
@@ -643,7 +669,7 @@ func (a *applier) confirm(t *Txn) (txn.Answer, error) {
 		return txn.Answer{}, nil
 	}
 	c := t.Confirm.At
-	a.raise(c) // as of any participant
+	a.raise(c) // as in resolve
 	if err := a.realise(k.partition, h.rec.By, h.rec.Intents, c); err != nil {
 		return txn.Answer{}, err
 	}
@@ -653,7 +679,7 @@ func (a *applier) confirm(t *Txn) (txn.Answer, error) {
 	return txn.Answer{State: txn.Committed, At: c}, a.recordDecision(k, c, h.rec.Participants)
 }
 
-// reject is home's decision to abort what a participant has refused.
+// reject aborts a transaction at the coordinator partition, after a participant has voted no.
 func (a *applier) reject(t *Txn) (txn.Answer, error) {
 	k := txnKey{t.Partition, t.ID}
 	if answer, found, err := a.decided(k); found || err != nil {
@@ -671,7 +697,7 @@ func (a *applier) reject(t *Txn) (txn.Answer, error) {
 	return txn.Answer{State: txn.Aborted}, nil
 }
 
-// poll is a participant's word to somebody who asks how it has voted.
+// poll runs a Poll.
 func (a *applier) poll(t *Txn) (txn.Answer, error) {
 	k := txnKey{t.Partition, t.ID}
 	if h := a.m.held.prepared[k]; h != nil {
@@ -695,7 +721,7 @@ func (a *applier) poll(t *Txn) (txn.Answer, error) {
 	return txn.Answer{State: txn.None}, nil
 }
 
-// raise moves the clock up without an effect.
+// raise advances the clock without writing a version.
 func (a *applier) raise(to hlc.Timestamp) {
 	if to > a.meta.clock {
 		a.meta.clock = to
@@ -705,7 +731,7 @@ func (a *applier) raise(to hlc.Timestamp) {
 	a.fold(opState, nil, uint64(a.meta.clock))
 }
 
-// settle is home's word to somebody who asks.
+// pushTxn runs a PushTxn.
 func (a *applier) settle(t *Txn) (txn.Answer, error) {
 	k := txnKey{t.Partition, t.ID}
 	if answer, found, err := a.decided(k); found || err != nil {
@@ -718,7 +744,7 @@ func (a *applier) settle(t *Txn) (txn.Answer, error) {
 		return answer, nil
 	}
 	switch {
-	case a.expired(t.ID): // it was not committed, and never will be
+	case a.expired(t.ID): // it can no longer commit
 		return txn.Answer{State: txn.Expired}, nil
 	case t.Settle.Abort && mutant.On(mutant.AbortUnwritten):
 		return txn.Answer{State: txn.Aborted}, nil
@@ -732,7 +758,7 @@ func (a *applier) settle(t *Txn) (txn.Answer, error) {
 	return txn.Answer{State: txn.None}, nil
 }
 
-// commitTxn is a whole transaction in one entry.
+// commitTxn runs a one-phase Commit.
 func (a *applier) commitTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	home := txnKey{t.Partition, t.ID}
 	known, err := a.knownRequest(t)
@@ -744,12 +770,12 @@ func (a *applier) commitTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 		return answer, err
 	}
 	if answer, found := a.staged(home); found {
-		return answer, nil // when its partitions lived elsewhere
+		return answer, nil // staged before a move brought all its partitions here
 	}
 	switch {
 	case a.expired(t.ID) || a.expiredRequest(t):
 		return txn.Answer{State: txn.Expired}, nil
-	case known != nil: // this attempt, or another one
+	case known != nil: // this or another attempt has a result
 		return txn.Answer{State: txn.Aborted, Duplicate: true, Write: known}, nil
 	}
 	abort := func(why *txn.Conflict) (txn.Answer, error) {
@@ -761,8 +787,8 @@ func (a *applier) commitTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	for i := range t.Commit.Parts {
 		p := &t.Commit.Parts[i]
 		if p.Partition != t.Partition {
-			// When a partition lived elsewhere, another coordinator may have
-			// come this way with the same transaction, and been refused.
+			// Before the partition moved here, another coordinator may have sent it a step of the same transaction,
+			// and left an outcome.
 			_, found, err := a.endAt(txnKey{p.Partition, t.ID})
 			if err != nil {
 				return txn.Answer{}, err
@@ -805,12 +831,12 @@ func (a *applier) commitTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	if t.Request == nil {
 		return answer, a.recordCommit(home, c)
 	}
-	// Nobody asks for this ID: nothing was prepared under it.
+	// The transaction's own ID needs no result, because nothing was prepared under it.
 	answer.Write, err = a.recordWrite(t, &all[slices.IndexFunc(t.Commit.Parts, t.atHome)][0], c)
 	return answer, err
 }
 
-// forget drops home's record. What was committed stays known by its request ID.
+// forget deletes the committed record. The commit stays stored under the transaction's ID.
 func (a *applier) forget(t *Txn) (txn.Answer, error) {
 	k := txnKey{t.Partition, t.ID}
 	rec := a.m.held.committed[k]
@@ -821,11 +847,11 @@ func (a *applier) forget(t *Txn) (txn.Answer, error) {
 	return txn.Answer{State: txn.Committed, At: rec.At}, a.deleteRecord(k, mvcc.RoleCommitted)
 }
 
-// expired says that ends of this age are forgotten, so that nothing can be said
-// for new.
+// expired reports whether an ID is below the request horizon. Its outcomes may have been deleted, so no new vote or
+// decision is allowed.
 func (a *applier) expired(id txn.ID) bool { return hlc.Timestamp(id.Time) < a.meta.requests }
 
-// change changes the table, and later what readers see of it.
+// change updates Apply's lock table, and queues the change for the readers' copy.
 func (a *applier) change(c lockChange) {
 	a.m.held.apply(&c)
 	a.changes = append(a.changes, c)

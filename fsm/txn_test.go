@@ -145,7 +145,7 @@ func TestTwoGroups(t *testing.T) {
 	}
 }
 
-// TestConflicts: what a prepare is refused for, and that a refusal is for ever.
+// TestConflicts: the reasons for which a participant votes no, and that the vote is final.
 func TestConflicts(t *testing.T) {
 	read := func(id string, at hlc.Timestamp) txn.Part {
 		return txn.Part{Reads: []txn.Read{{Collection: 1, ID: id, At: at}}}
@@ -238,7 +238,7 @@ func TestAbort(t *testing.T) {
 	}
 	expect(t, "a resolve before its prepare", r.step(403, Txn{ID: txnID(2), Partition: 1, Resolve: &Resolve{}}), txn.Done, 0)
 	expect(t, "and the prepare", r.step(404, prepare(2, 1, part)), txn.Done, 0)
-	// Raised by the ask, a commit is above.
+	// The push has raised the clock, so a commit is above it.
 	expect(t, "prepare", r.step(405, prepare(3, 1, writes(t, "c", `{}`))), txn.Prepared, 405)
 	r.step(406, Txn{ID: txnID(3), Settle: &Settle{Raise: 900}})
 	if a := r.step(407, Txn{ID: txnID(3), Decide: &Decide{MaxP: 405, Participants: []placement.PartitionID{1}}}); a.State != txn.Committed || a.At <= 900 {
@@ -250,7 +250,7 @@ func stage(n uint64, part txn.Part, participants ...placement.PartitionID) Txn {
 	return Txn{ID: txnID(n), Partition: 0, Prepare: &Prepare{Participants: participants, Home: 0, Deadline: 500, Born: 40, Part: part}}
 }
 
-// TestStaged walks a transaction that home prepares beside its participant, over
+// TestStaged follows a transaction that the coordinator partition prepares together with its participant, across
 // restarts.
 func TestStaged(t *testing.T) {
 	r := newTxnRig(t)
@@ -339,7 +339,7 @@ func TestStagedAborted(t *testing.T) {
 	// And so is a rejection that comes before it is staged.
 	expect(t, "reject", r.step(121, Txn{ID: txnID(3), Reject: &Reject{}}), txn.Aborted, 0)
 	expect(t, "stage", r.step(122, stage(3, writes(t, "a", `{}`), 1)), txn.Aborted, 0)
-	// Who has prepared, or is done, says so.
+	// A participant that has prepared, or is done, reports that.
 	expect(t, "prepare", r.step(130, prepare(4, 1, writes(t, "d", `{}`))), txn.Prepared, 0)
 	at := r.step(131, poll(4, Poll{Deny: true}))
 	expect(t, "prepared", at, txn.Prepared, 0)

@@ -133,7 +133,7 @@ func (s versionSource) changedKeys(p placement.PartitionID, r *txn.Range) (keys 
 		}
 		keys = append(keys, string(key))
 		from = key
-		from[len(from)-1]++ // behind all its versions; see rangeSpan
+		from[len(from)-1]++ // after all its versions; see rangeSpan
 	}
 	for key, written := range s.batch {
 		if written.newest.Updated > r.At && key >= string(start) && key < string(end) {

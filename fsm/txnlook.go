@@ -11,11 +11,10 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// What this file answers is for those who look at transactions. It says what is
-// applied here and no more.
+// This file serves the inspection of transactions. It reports this replica's applied state, which may be stale.
 
-// HeldDocument is something that a prepared transaction holds: a document it is
-// about to write, one it has read, or a range.
+// LockedDocument is one lock of a prepared transaction: on a document that it will write, on one that it has read, or
+// on a range.
 type HeldDocument struct {
 	Collection placement.CollectionID
 	ID         string // of a range: its prefix
@@ -24,8 +23,8 @@ type HeldDocument struct {
 	Range      bool
 }
 
-// Held is what a prepared transaction holds at one partition, at most so much:
-// first what it writes, then what it has read.
+// LockedDocuments returns up to most locks of a prepared transaction at one partition: first its writes, then its
+// reads.
 func (m *Machine) Held(p placement.PartitionID, id txn.ID, most int) []HeldDocument {
 	m.locks.mu.RLock()
 	h := m.locks.table.prepared[txnKey{p, id}]
@@ -42,7 +41,7 @@ func (m *Machine) Held(p placement.PartitionID, id txn.ID, most int) []HeldDocum
 	}
 	for i := range h.rec.Ranges {
 		r := &h.rec.Ranges[i]
-		if r.Index != 0 { // a part of an index is nothing for people
+		if r.Index != 0 { // index keys mean nothing to an operator
 			out = append(out, HeldDocument{Collection: r.Collection, Range: true})
 			continue
 		}
@@ -51,22 +50,19 @@ func (m *Machine) Held(p placement.PartitionID, id txn.ID, most int) []HeldDocum
 	return out[:min(len(out), most)]
 }
 
-// TxnTrace is what is left of a transaction at one partition that holds nothing
-// for it any more.
+// TxnTrace is the stored outcome of a transaction at one partition.
 type TxnTrace struct {
 	ID        txn.ID
 	Partition placement.PartitionID
-	// State is Committed (by the answer kept under its ID; this is its home),
-	// Aborted (home too), Done or Refused (a participant).
+	// State is Committed or Aborted at the coordinator partition, and Done or VotedNo at a participant.
 	State txn.State
 	At    hlc.Timestamp // of Committed
 }
 
-// TxnTraces finds what is left of the transaction whose ID has this time and
-// whose random part begins so, in all partitions of this group: its answer and
-// its ends, as long as they are kept.
+// TxnTraces returns the unexpired outcomes, in all partitions of this group, of the transactions whose ID has this
+// time and whose random part starts with random.
 func (m *Machine) TxnTraces(time uint64, random []byte) (out []TxnTrace, err error) {
-	// The tail before the rows: what leaves the one is in the others.
+	// Read the entry metadata before the rows: an outcome is in a row before it leaves the metadata.
 	young, requests := m.toldAll()
 	if hlc.Timestamp(time) < requests {
 		return nil, nil
@@ -84,13 +80,13 @@ func (m *Machine) TxnTraces(time uint64, random []byte) (out []TxnTrace, err err
 		if subjectOf(answer) == ofRequest {
 			var known Result
 			if err = decodeAnswer(answer, &known); known.Wire.Version != 0 || known.Wire.Error != nil {
-				return err == nil // of a single write
+				return err == nil // the result of a single write
 			}
 			x.State, x.At = txn.Committed, hlc.Timestamp(known.Wire.Time)
 		} else {
 			x.State, err = decodeEnd(answer)
 		}
-		if err == nil && !slices.Contains(out, x) { // it may have been sealed meanwhile
+		if err == nil && !slices.Contains(out, x) { // a checkpoint may have copied it meanwhile
 			out = append(out, x)
 		}
 		return err == nil

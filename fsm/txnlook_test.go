@@ -9,9 +9,8 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// TestTxnTraces: what is left of a transaction is found by the beginning of its
-// ID, at its home and its participants, and nothing of any other, nor a single
-// write under such an ID.
+// TestTxnTraces: a prefix of a transaction's ID finds its outcomes at the coordinator partition and the participants.
+// It finds no other transaction, and no single write with such an ID.
 func TestTxnTraces(t *testing.T) {
 	r := newTxnRig(t)
 	near := txnID(1) // differs in the last byte of its random part only

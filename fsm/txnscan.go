@@ -40,7 +40,7 @@ func (v *view) awaitsMap(t *Txn) bool {
 	return false
 }
 
-// otherShare returns a conflict if a group range is for other partitions than the group has.
+// checkGroupPartitions returns a conflict if a group range is for other partitions than the group has.
 func (v *view) otherShare(r *txn.Range) *txn.Conflict {
 	if !r.IsGroupWide() || v.hasExactly(r.Group) {
 		return nil
@@ -60,7 +60,7 @@ func newWrittenPartitions(r *txn.Range) *writtenPartitions {
 	return &writtenPartitions{span, map[placement.PartitionID]struct{}{}}
 }
 
-// note takes a key without the group and the time.
+// note adds the partition of a key, which has neither the group nor a timestamp, if the key is in the range.
 func (w *writtenPartitions) note(key string) {
 	if w.span.has(key) {
 		p, _ := mvcc.PartitionOf(stringBytes(key))
@@ -70,7 +70,8 @@ func (w *writtenPartitions) note(key string) {
 
 func (w *writtenPartitions) sorted() []placement.PartitionID { return slices.Sorted(maps.Keys(w.set)) }
 
-// younger is youngerIn for all partitions of a range. Replicas may search different ones, but find the same document.
+// newerInRange is newerInPartition for all partitions of a range. Replicas may search different ones, but find the
+// same document.
 func (a *applier) younger(participant placement.PartitionID, r *txn.Range, examined *int) (id string, found bool, err error) {
 	if !r.IsGroupWide() && r.Filter == "" {
 		return a.youngerIn(participant, r)
@@ -104,7 +105,7 @@ func (a *applier) writtenIn(r *txn.Range) []placement.PartitionID {
 	return written.sorted()
 }
 
-// suspects returns the partitions in which a participant's range may have been written since it was read.
+// changedPartitions returns the partitions in which a participant's range may have been written since it was read.
 func (m *Machine) suspects(p placement.PartitionID, r *txn.Range) ([]placement.PartitionID, error) {
 	if !r.IsGroupWide() {
 		if start, end := rangeSpan(m.group, p, r); m.written.untouched(start, end, r.At) {

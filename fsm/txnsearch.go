@@ -13,13 +13,12 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// A transaction that has searched an index depends on the keys between which it has searched
-// (txn.Range.Index): no document may have got one of them since, or lost it. The documents that it
-// has found there are ranges of single IDs beside it. While the transaction is prepared, it keeps
-// others from writing what would change the keys.
+// A transaction that has scanned an index depends on the scanned key range (txn.Range.Index): no document may have
+// gained or lost a key in it since. The documents that it has found are separate ranges of single IDs. While the
+// transaction is prepared, it blocks the writes that would change keys in the range.
 
-// keyedIn says whether a version of a document has a key in the range, or may have been left out
-// by the plan that has searched it.
+// keyedIn reports whether a version of a document has a key in the range, or has traits for which the scan's plan may
+// have missed it.
 func keyedIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body doc.Raw, times index.Times) bool {
 	x.KeysOfVersion(keys, id, body, times)
 	return anyKeyIn(r, keys)
@@ -44,7 +43,8 @@ func anyKeyIn(r *txn.Range, keys *index.Keys) bool {
 		slices.ContainsFunc(keys.List(), func(key []byte) bool { return string(key) >= r.From && string(key) < r.To })
 }
 
-// searchedIndex is the range's index, if it is still what was searched.
+// searchedIndex returns the range's index, or a conflict if the index or the group's partitions have changed since
+// the scan.
 func searchedIndex(v *view, r *txn.Range) (*groupIndex, *txn.Conflict) {
 	x := v.indexes.Get(r.Collection).find(r.Index)
 	if x == nil || !x.built || x.traits&^index.Traits(r.Traits) != 0 {
@@ -65,9 +65,9 @@ func searchConflict(r *txn.Range) *txn.Conflict {
 	return &txn.Conflict{Code: api.CodeTxnConflict, Collection: r.Collection, Range: true, Detail: "has other documents now where an index was searched"}
 }
 
-// searchChanged says whether a document has got or lost a key of the range since it was searched,
-// as far as the reader knows. The list of written rows usually saves a scan, which would pass every
-// deleted entry. Replicas have different lists, but get the same result.
+// searchChanged returns a conflict if a document has gained or lost a key in the range since it was scanned, in the
+// reader's state. The list of written rows usually saves a scan, which would pass every deleted entry. Replicas have
+// different lists, but get the same result.
 func (m *Machine) searchChanged(v *view, rows func() (*mvcc.Reader, error), r *txn.Range) (*txn.Conflict, error) {
 	if _, no := searchedIndex(v, r); no != nil {
 		return no, nil
@@ -90,7 +90,7 @@ func (m *Machine) searchChanged(v *view, rows func() (*mvcc.Reader, error), r *t
 	return searchConflict(r), nil
 }
 
-// validateSearch is validate of such a range.
+// validateSearch validates an index range for validate.
 func (a *applier) validateSearch(r *txn.Range, self txn.ID) (*txn.Conflict, error) {
 	if no := a.notDropped(r.Collection); no != nil {
 		return no, nil
@@ -108,8 +108,7 @@ func (a *applier) validateSearch(r *txn.Range, self txn.ID) (*txn.Conflict, erro
 	return a.m.searchChanged(a.view, a.read, r)
 }
 
-// writerIn is another transaction that is about to give a document a key of the range, or to take
-// one away; and the document.
+// writerIn returns another transaction whose intent adds or removes a key in the range, and the ID of that document.
 func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, string, error) {
 	for _, h := range a.m.held.otherWriters(self) {
 		for i := range h.rec.Intents {
@@ -129,7 +128,8 @@ func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, str
 	return nil, "", nil
 }
 
-// otherWriters returns the other transactions with intents. They are in order, so that every replica names the same.
+// otherWriters returns the other transactions with intents. They are sorted, so that every replica reports the same
+// one.
 func (t *lockTable) otherWriters(self txn.ID) (others []*held) {
 	for _, h := range t.prepared {
 		if h.id != self && len(h.rec.Intents) > 0 {
@@ -140,7 +140,7 @@ func (t *lockTable) otherWriters(self txn.ID) (others []*held) {
 	return others
 }
 
-// storedRow is the newest version. It has no body if there is no document.
+// storedRow returns a document's newest version. It has no body if the document does not exist.
 func (a *applier) storedRow(p placement.PartitionID, c placement.CollectionID, id string) (mvcc.Row, error) {
 	a.key = mvcc.AppendDocument(a.key[:0], a.m.group, p, c, id)
 	before, inBatch := a.docs[string(a.key)]
@@ -148,8 +148,9 @@ func (a *applier) storedRow(p placement.PartitionID, c placement.CollectionID, i
 	return row, err
 }
 
-// searcher is another transaction that is prepared and has searched where a write would change the
-// keys of the document at a.key, or has scanned with a filter that the document satisfies.
+// indexLockHolder returns another prepared transaction that blocks a write of the document at a.key, or nil. That
+// transaction has locked an index range in which the document has an old or a new key, or a filter that the document
+// satisfies.
 func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next doc.Raw, times index.Pending, self txn.ID) (*held, error) {
 	if mutant.On(mutant.SearchesUnlocked) {
 		return nil, nil
@@ -174,7 +175,8 @@ func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next
 			}
 			x := a.view.indexes.Get(c).find(r.Index)
 			if x == nil {
-				// The index was dropped. The transaction can still commit, and no key tells what it has searched.
+				// The index was dropped. The transaction can still commit, but the keys can no longer be computed, so
+				// it blocks all writes.
 				if a.level() >= placement.Level5 && !mutant.On(mutant.SearchEndsWithIndex) {
 					return h, nil
 				}
@@ -195,7 +197,7 @@ func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next
 	return nil, nil
 }
 
-// searcherOf is searcher of a transaction's write.
+// indexLockHolderOf is indexLockHolder for a transaction's write.
 func (a *applier) searcherOf(p placement.PartitionID, n *txn.Intent, self txn.ID) (*held, error) {
 	if len(a.m.held.ranged) == 0 {
 		return nil, nil
@@ -211,7 +213,7 @@ func (a *applier) searcherOf(p placement.PartitionID, n *txn.Intent, self txn.ID
 	return a.searcher(n.Collection, n.ID, &prior{live: len(old.Body) > 0, body: old.Body, times: timesOf(&old)}, n.Body, times, self)
 }
 
-// heldRefusal refuses a single write until the transaction that holds the part has ended.
+// lockedRejection returns the rejection of a single write that h blocks, or nil if h is nil.
 func heldRefusal(h *held) *refusal {
 	if h == nil {
 		return nil
@@ -219,8 +221,8 @@ func heldRefusal(h *held) *refusal {
 	return &refusal{code: api.CodeLocked, rival: h.id}
 }
 
-// Searches are the searches among what a transaction has read, each as a first look would have
-// seen it: Touching tells who is about to change it.
+// IndexReadSets returns a ReadSet for each index range that a transaction has scanned. Machine.ConflictingIntents
+// finds the transactions that would change it.
 func Searches(parts []PartitionPart) (out []*Seen) {
 	for i := range parts {
 		for j := range parts[i].Part.Ranges {

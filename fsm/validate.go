@@ -18,7 +18,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// evaluatePart makes the versions that a part will write, as of ts; or says why the part cannot be.
+// evaluatePart validates a part, and evaluates its writes at ts. It returns the intents, or a conflict.
 func (a *applier) evaluatePart(t *Txn, p placement.PartitionID, part *txn.Part, ts hlc.Timestamp) ([]txn.Intent, *txn.Conflict, error) {
 	if no, err := a.validate(t.Epoch, p, part, t.ID); no != nil || err != nil {
 		return nil, no, err
@@ -26,8 +26,8 @@ func (a *applier) evaluatePart(t *Txn, p placement.PartitionID, part *txn.Part, 
 	return a.intents(p, part, ts, t.ID)
 }
 
-// validate says why a part of a transaction cannot be: something that it read
-// is not the newest any more, or another holds what it needs.
+// validate returns a conflict if something that a part has read has changed since, or if another transaction holds a
+// conflicting lock.
 func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part *txn.Part, self txn.ID) (*txn.Conflict, error) {
 	if no := a.view.unbound(part, epoch); no != nil {
 		return no, nil
@@ -88,8 +88,8 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 		}
 		if _, ofIndex := unique.OfIndex(w.Collection); ofIndex && a.view.isDropped(w.Collection) {
 			if !slices.ContainsFunc(w.Ops, func(o txn.Op) bool { return o.Op == api.OpInsert }) {
-				// Nobody takes values before all groups know the index, so there is none to give up.
-				// And values of a global index are put: it was dropped, and other groups still have it.
+				// Values are inserted only after all groups know the index, so there is no entry to delete. A put is
+				// for a global index that this group has dropped, and that other groups still have.
 				continue
 			}
 			return &txn.Conflict{Code: api.CodeStaleEpoch, Collection: w.Collection, ID: w.ID, Detail: "the group does not know the unique index"}, nil
@@ -111,7 +111,7 @@ func heldBy(h *held, c placement.CollectionID, id string) *txn.Conflict {
 	return &txn.Conflict{Code: api.CodeTxnConflict, Collection: c, ID: id, Rival: h.id}
 }
 
-// differs says that a document that was read is another now.
+// differs returns a conflict if a document has changed since it was read.
 func differs(r *txn.Read, row *mvcc.Row, live bool) *txn.Conflict {
 	var detail string
 	switch {
@@ -140,7 +140,7 @@ func (a *applier) notDropped(c placement.CollectionID) *txn.Conflict {
 	return nil
 }
 
-// newest is the head of a document's newest version, and whether it is live.
+// newest returns a document's newest version, possibly without its body, and whether the document exists.
 func (a *applier) newest(p placement.PartitionID, c placement.CollectionID, id string) (mvcc.Row, bool, error) {
 	a.key = mvcc.AppendDocument(a.key[:0], a.m.group, p, c, id)
 	before, inBatch := a.docs[string(a.key)]
@@ -148,7 +148,7 @@ func (a *applier) newest(p placement.PartitionID, c placement.CollectionID, id s
 	return row, found && !row.Deleted, err
 }
 
-// rangeSpan is the keys of a range: [start, end).
+// rangeSpan returns the keys [start, end) of a range in a partition.
 func rangeSpan(g placement.GroupID, p placement.PartitionID, r *txn.Range) (start, end []byte) {
 	start = mvcc.AppendID(mvcc.AppendCollection(nil, g, p, r.Collection), r.Prefix)
 	end = mvcc.AppendEnd(nil, start)
@@ -156,8 +156,8 @@ func rangeSpan(g placement.GroupID, p placement.PartitionID, r *txn.Range) (star
 		start = from
 	}
 	if r.To != "" {
-		// The terminator ends an ID, and is below the escape: so this is behind
-		// all versions of To and before the next ID.
+		// The terminator ends an ID and sorts below the escape. So this key follows all versions of To, and precedes
+		// the next ID.
 		to := mvcc.AppendDocument(nil, g, p, r.Collection, r.To)
 		to[len(to)-1]++
 		if bytes.Compare(to, end) < 0 {
@@ -167,8 +167,8 @@ func rangeSpan(g placement.GroupID, p placement.PartitionID, r *txn.Range) (star
 	return start, end
 }
 
-// youngerIn finds a document of the range that was written after the range was
-// read, in what is stored and in what the batch has written.
+// newerInPartition finds a document of the range that was written after the range was read. It searches the stored
+// rows and the batch.
 func (a *applier) youngerIn(p placement.PartitionID, r *txn.Range) (id string, found bool, err error) {
 	start, end := rangeSpan(a.m.group, p, r)
 	var first []byte
@@ -198,8 +198,8 @@ func (a *applier) youngerIn(p placement.PartitionID, r *txn.Range) (id string, f
 	return k.ID, true, err
 }
 
-// storedYounger is Reader.Younger of the state before the batch. The list of written rows usually saves the scan.
-// It lacks the documents of a partition that has arrived in this batch.
+// storedNewer is mvcc.Reader.FirstNewer on the state before the batch. The list of written rows usually saves the
+// scan, but it lacks the documents of a partition that has arrived in this batch.
 func (a *applier) storedYounger(start, end []byte, at hlc.Timestamp) (key []byte, err error) {
 	if !a.moved && a.m.written.untouched(start, end, at) {
 		return nil, nil
@@ -211,8 +211,7 @@ func (a *applier) storedYounger(start, end []byte, at hlc.Timestamp) (key []byte
 	return reader.Younger(start, end, at)
 }
 
-// intents makes the versions that a part will write, as of ts; or says which
-// operation does not fit.
+// intents evaluates the writes of a part at ts. It returns a conflict for the first write that fails.
 func (a *applier) intents(p placement.PartitionID, part *txn.Part, ts hlc.Timestamp, self txn.ID) ([]txn.Intent, *txn.Conflict, error) {
 	if len(part.Writes) == 0 {
 		return nil, nil, nil
@@ -258,11 +257,11 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts
 	look := api.OpPut
 	_, ofIndex := unique.OfIndex(w.Collection)
 	if ofIndex && a.view.isDropped(w.Collection) {
-		n.Nothing = true // see validate; what the index had may be stored until the batch is written
+		n.Nothing = true // see validate; the index's entries may stay stored until the batch is committed
 		return n, nil, nil
 	}
 	if ofIndex {
-		look = api.OpUpdate // whose entry it is decides
+		look = api.OpUpdate // the body is needed: it names the entry's holder
 	}
 	for i := range w.Ops {
 		if op := w.Ops[i].Op; op == api.OpUpdate || op == api.OpUpsert {
@@ -347,20 +346,20 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts
 	return n, nil, nil
 }
 
-// heldAlready says that an operation on the entry of an index has nothing to do: it takes what the
-// document has, or gives up what it has not. Both happen while the index is built, for
-// its entries are made then, in the order of the documents.
+// isEntryNoop reports whether an operation on a unique index entry has no effect: it inserts an entry that the
+// document already has, or deletes one that it does not have. Both happen during the index build, which creates the
+// entries in document order.
 func heldAlready(o *txn.Op, live bool, body []byte) bool {
 	same := live && bytes.Equal(body, o.Body)
 	return o.Op != api.OpDelete && same || o.Op == api.OpDelete && !same
 }
 
-// notUnique says of a write of an entry, which was refused, what that means.
+// notUnique converts the rejected write of a unique index entry into a conflict.
 func (a *applier) notUnique(p placement.PartitionID, w *txn.Write, no *refusal) (*txn.Conflict, error) {
 	c := &txn.Conflict{Code: api.CodeDuplicateValue, Collection: w.Collection, ID: w.ID}
 	if no.code != api.CodeAlreadyExists {
 		c.Code, c.Detail = api.CodeInternal, "a unique value of the document has no entry (run idb check)"
-		if a.level() >= placement.Level3 { // mostly another write has changed the document meanwhile
+		if a.level() >= placement.Level3 { // usually a concurrent write has changed the document
 			c.Code = api.CodeTxnConflict
 		}
 		return c, nil
@@ -375,8 +374,8 @@ func (a *applier) notUnique(p placement.PartitionID, w *txn.Write, no *refusal) 
 	return c, nil
 }
 
-// realise turns intents into versions at c. Nobody can have written between
-// the making of an intent and this: it was locked, or it is the same entry.
+// applyIntents writes intents as versions at the commit timestamp c. The documents cannot have changed since the
+// intents were evaluated: either they were locked, or this is the same command.
 func (a *applier) realise(p placement.PartitionID, by audit.By, intents []txn.Intent, c hlc.Timestamp) error {
 	for i := range intents {
 		n := &intents[i]
@@ -421,9 +420,8 @@ func (a *applier) realise(p placement.PartitionID, by audit.By, intents []txn.In
 	return nil
 }
 
-// Verify says whether everything that was read in these partitions is still
-// the newest; nil if it is. What prepared transactions are about to change is
-// for the caller to ask about first (IntentsOn, IntentsIn), and for Here.
+// Verify returns a conflict if anything that the parts have read has changed since, and otherwise nil. It ignores
+// prepared transactions. The caller must check those first (IntentsOn, IntentsIn), and must call CheckOwnedSince.
 func (m *Machine) Verify(parts []PartitionPart, epoch placement.Epoch) (no *txn.Conflict, err error) {
 	if mutant.On(mutant.NewestUnverified) {
 		return nil, nil

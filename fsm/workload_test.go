@@ -67,7 +67,7 @@ const workPartitions = 3
 
 func (w *workload) key() ReadKey {
 	ids := []string{"a", "a\x00", "a\x00b", "b", "bb", "c", "é", "a1", "a2", "b1", "b2", "long-" + strings.Repeat("x", 90)}
-	ids = append(ids, typedIDs...) // refused before level 2
+	ids = append(ids, typedIDs...) // rejected before level 2
 	n := w.rng.IntN(len(ids))
 	return ReadKey{
 		Partition:  placement.PartitionID(n % workPartitions),
@@ -215,7 +215,7 @@ func (w *workload) entry(r *replica) Entry {
 	return mustEntry(w.t, w.index, commands...)
 }
 
-// workTxn is a transaction of the workload and what it has been answered.
+// workTxn is a transaction of the workload, with the responses that it has received.
 type workTxn struct {
 	id    txn.ID
 	home  placement.PartitionID
@@ -333,8 +333,8 @@ func (w *workload) txn(r *replica) Command {
 	return Command{Time: w.now, Txn: x}
 }
 
-// TestSameLogSameState applies one log to machines that group it differently,
-// restart and are copied in between: same answers, same bytes, same digest.
+// TestSameLogSameState applies one log to state machines that batch it differently, restart and are copied in
+// between. They have the same results, rows and digest.
 func TestSameLogSameState(t *testing.T) {
 	met, locked := map[txn.State]int{}, 0
 	for seed := range testutil.Rounds[uint64](4, 2) {
@@ -423,8 +423,7 @@ type model struct {
 	docs map[ReadKey][]api.Document // oldest first
 }
 
-// TestReadsAgainstModel compares every kind of read with a model that is kept
-// from the answers to writes alone.
+// TestReadsAgainstModel compares every kind of read with a model that is built only from the results of writes.
 func TestReadsAgainstModel(t *testing.T) {
 	for seed := range uint64(6) {
 		rng := rand.New(rand.NewPCG(seed, 99))

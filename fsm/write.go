@@ -19,16 +19,16 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// refusal is a definite "no" to a write: it is remembered like an effect.
+// writeRejection is the reason for which a write has no effect. Most rejections are stored as results; see Write.
 type refusal struct {
-	rival   txn.ID // of CodeLocked, which is not remembered
+	rival   txn.ID // with CodeLocked, which is not stored
 	code    api.Code
 	version uint64
 	detail  string
 }
 
-// write runs one write command. Its answer is folded into the digest: a
-// replica that answers otherwise has another state, whatever its rows say.
+// write runs one Write. Its result is added to the digest, because a replica that returns another result has diverged
+// even if its rows are equal.
 func (a *applier) write(c *Command, r *Result) error {
 	w := c.Write
 	remember, keepDoc, err := a.decide(c, r)
@@ -47,8 +47,8 @@ func (a *applier) write(c *Command, r *Result) error {
 	return a.remember(&w.Item.RequestID, w.Partition, r, keepDoc)
 }
 
-// decide finds the answer, and makes the effect. remember says whether a retry
-// has to get the same one; keepDoc, whether the document must be kept for it.
+// decide computes the result of a write and applies its effect. store reports whether the result must be stored for
+// retries, and keepDoc whether it must include the document.
 func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err error) {
 	w := c.Write
 	no := func(code api.Code, version uint64, detail string) {
@@ -56,7 +56,7 @@ func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err err
 		r.Detail = KeptDetail(detail)
 	}
 
-	// Refusals that a retry meets again, or that say "ask elsewhere".
+	// The following rejections are not stored. A retry either gets them again, or belongs to another group.
 	if !a.view.check(w.Partition, w.Epoch) {
 		no(api.CodeStaleEpoch, 0, a.view.why(a.m.group, w.Partition, w.Epoch))
 		r.Wire.Error.Epoch = uint64(a.meta.epoch)
@@ -83,7 +83,7 @@ func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err err
 		return false, false, nil
 	}
 	if a.view.outdated(w.Collection, w.Epoch) {
-		// Not remembered: the same write is done when the router knows the index.
+		// Not stored: a retry can succeed once the router knows the index.
 		no(api.CodeStaleEpoch, 0, outdatedDetail)
 		r.Wire.Error.Epoch = uint64(a.view.indexes.Get(w.Collection).epoch)
 		return false, false, nil
@@ -91,7 +91,7 @@ func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err err
 
 	if len(a.m.held.prepared) > 0 {
 		if h := a.m.held.blocks(w.Partition, w.Collection, w.Item.ID); h != nil {
-			// Not remembered: the same write may be done when the lock is gone.
+			// Not stored: a retry can succeed once the lock is released.
 			no(api.CodeLocked, 0, "")
 			r.Rival = h.id
 			return false, false, nil
@@ -116,7 +116,7 @@ func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err err
 	return true, !bodyInRequest, nil
 }
 
-// malformed finds what is wrong with a write whatever is stored.
+// malformed returns the error of a write that is invalid regardless of the stored state.
 func malformed(w *api.WriteItem, at placement.Level) (api.Code, string) {
 	badID := checkID(w.ID, at)
 	switch {
@@ -134,11 +134,11 @@ func malformed(w *api.WriteItem, at placement.Level) (api.Code, string) {
 	return api.CodeOK, ""
 }
 
-// checkID says what is wrong with a document's ID; empty: nothing.
+// checkID returns why a document ID is invalid, or an empty string.
 func checkID(id string, at placement.Level) string {
 	switch {
 	case at >= placement.Level4 || at < placement.Level2:
-	case len(id) > at.MaxIDBytes(): // with the words of the released build, which are replicated
+	case len(id) > at.MaxIDBytes(): // these messages are replicated, so they must match the released build
 		return fmt.Sprintf("the document's ID has %d bytes, the limit is %d", len(id), at.MaxIDBytes())
 	case id == doc.EmptyID:
 		return "the document's ID is not valid UTF-8, nor an ID of another kind"
@@ -155,8 +155,7 @@ func checkID(id string, at placement.Level) string {
 	return ""
 }
 
-// limits bound the document that a write makes. most is the leader's setting; 0:
-// the default.
+// limits returns the limits for a written document. most is the leader's size limit, or 0 for the default.
 func limits(most uint32, at placement.Level) doc.Limits {
 	form := at.Form()
 	lim := doc.Limits{MaxBytes: int(most), MaxDepth: form.MaxDepth(), Form: form, DollarNames: at >= placement.Level5}
@@ -180,7 +179,7 @@ func (k *requestKey) partition() placement.PartitionID {
 
 func (k *requestKey) time() uint64 { return binary.BigEndian.Uint64(k[4:]) }
 
-// known answers a retry with the first attempt's answer.
+// replayResult fills r with the stored result of an earlier attempt, and reports whether there is one.
 func (a *applier) known(w *Write, r *Result) (bool, error) {
 	answer, found, err := a.firstAnswer(w.Partition, &w.Item.RequestID, ofRequest)
 	if err != nil || !found {
@@ -195,7 +194,7 @@ func (a *applier) known(w *Write, r *Result) (bool, error) {
 	return true, nil
 }
 
-// firstAnswer is answerTo, of IDs that were seen before.
+// findResult is lookupResult, but skips the search if the filter of recent requests excludes the ID.
 func (a *applier) firstAnswer(p placement.PartitionID, id *api.RequestID, of subject) ([]byte, bool, error) {
 	if a.m.requests.unseen(id) || mutant.On(mutant.RetryRuns) {
 		return nil, false, nil
@@ -203,7 +202,7 @@ func (a *applier) firstAnswer(p placement.PartitionID, id *api.RequestID, of sub
 	return a.answerTo(p, id, of)
 }
 
-// effect makes the write's change, or says why not.
+// effect applies a write to its document, or returns the rejection.
 func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 	w, item := c.Write, &c.Write.Item
 	a.key = mvcc.AppendDocument(a.key[:0], a.m.group, w.Partition, w.Collection, item.ID)
@@ -220,7 +219,7 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 		return no, nil
 	}
 
-	// The new body is found before the clock moves: a refusal takes no time.
+	// Compute the new body before advancing the clock, so that a rejection consumes no timestamp.
 	lim := limits(w.MaxBytes, a.level())
 	if !found {
 		current.Version = a.goneVersion(countKey{w.Partition, w.Collection})
@@ -261,7 +260,7 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 	}
 
 	was := prior{found: found, live: live, size: size, times: timesOf(&current), pending: before, inBatch: inBatch, by: w.By}
-	if item.Op != api.OpRestore { // which has read other versions since
+	if item.Op != api.OpRestore { // a restore has moved the reader, which invalidates the body
 		was.body = current.Body
 	}
 	times := index.Pending{Earliest: ts}
@@ -313,15 +312,15 @@ func oversize(body []byte, limit int) *refusal {
 	return &refusal{code: api.CodeDocumentTooLarge, detail: fmt.Sprintf("the document has %d bytes, at most %d are allowed", len(body), limit)}
 }
 
-// prior is what a new version follows.
+// prior describes the version that a new version supersedes.
 type prior struct {
 	found, live bool
 	size        int // of the body
 	times       index.Times
 	pending     pending
 	inBatch     bool
-	late        bool // the new version is older than the clock
-	txn         bool // the new version is a transaction's
+	late        bool // the new version's timestamp is below the clock
+	txn         bool // a transaction writes the new version
 	by          audit.By
 	body        doc.Raw // nil: it was not read
 }
@@ -334,8 +333,8 @@ func (a *applier) noteAbsent() {
 	a.absent[string(a.key)] = struct{}{}
 }
 
-// install writes a version of the document at a.key, which a.key becomes the
-// key of.
+// install writes a new version of the document at a.key, and updates the indexes, the counts, the change log and the
+// audit log. It appends the version's timestamp to a.key.
 func (a *applier) install(k countKey, id string, next *mvcc.Row, was prior) error {
 	set := a.view.indexes.Get(k.collection)
 	if set != nil && !(was.txn && mutant.On(mutant.IndexTxnUnkept)) {
@@ -347,7 +346,7 @@ func (a *applier) install(k countKey, id string, next *mvcc.Row, was prior) erro
 	if was.found && n.rows == n.docs {
 		a.ripe[k] = next.Updated // the first superseded version
 	} else if was.found && was.late {
-		a.ripe[k] = 0 // a sweep may have been told that nothing is superseded so early
+		a.ripe[k] = 0 // the last sweep may have recorded a later timestamp
 	}
 	n.rows++
 	if was.live && !(next.Deleted && mutant.On(mutant.DeleteCounted)) {
@@ -381,18 +380,18 @@ func (a *applier) install(k countKey, id string, next *mvcc.Row, was prior) erro
 	return nil
 }
 
-// keep makes a key a string that is good until the batch is done with.
+// keep copies a key into a string that is valid until the batch is closed.
 func (a *applier) keep(key []byte) string {
 	a.keys = append(a.keys, key...)
 	kept := a.keys[len(a.keys)-len(key):]
 	return unsafe.String(unsafe.SliceData(kept), len(kept)) // not changed before clear
 }
 
-// stringBytes is a string's bytes, which must not be changed.
+// stringBytes returns the bytes of a string without copying. They must not be modified.
 func stringBytes(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
 
-// current is the newest version of the document at a.key, and its body's size.
-// The body itself is there for operations that look at it.
+// current returns the newest version of the document at a.key, and the size of its body. The body is guaranteed to be
+// set only for updates and upserts.
 func (a *applier) current(op api.WriteOp, p pending, inBatch bool) (row mvcc.Row, found bool, size int, err error) {
 	if inBatch {
 		return p.newest, true, len(p.newest.Body), nil
@@ -405,7 +404,7 @@ func (a *applier) current(op api.WriteOp, p pending, inBatch bool) (row mvcc.Row
 			return mvcc.Row{Version: h.version, Created: h.created, Updated: h.updated, Deleted: h.deleted}, true, int(h.size), nil
 		}
 	}
-	// A move makes the memory of newest versions wrong until its batch is committed.
+	// After a move, the cache of newest versions is stale until the batch is committed.
 	if a.m.newest.Kept() && !a.moved {
 		if row, ok := a.m.newest.Get(a.key, 0, a.body); ok {
 			a.body = row.Body[:0]
@@ -427,7 +426,7 @@ func (a *applier) current(op api.WriteOp, p pending, inBatch bool) (row mvcc.Row
 	return row, found, len(row.Body), err
 }
 
-// conditions refuses a write that does not fit what is stored.
+// conditions returns the rejection of a write whose preconditions do not hold, or nil.
 func conditions(w *api.WriteItem, live bool, version uint64) *refusal {
 	if !live {
 		switch {
@@ -447,7 +446,7 @@ func conditions(w *api.WriteItem, live bool, version uint64) *refusal {
 	return nil
 }
 
-// evaluate runs update operators on a body; nil is a document from nothing.
+// evaluate applies update operators to a body. A nil body creates a new document.
 func evaluate(body, operators []byte, now hlc.Timestamp, lim doc.Limits) ([]byte, *refusal) {
 	u, err := update.Parse(operators, lim.Form)
 	if err == nil {
@@ -462,8 +461,7 @@ func evaluate(body, operators []byte, now hlc.Timestamp, lim doc.Limits) ([]byte
 	return nil, &refusal{code: api.CodeUpdateFailed, detail: err.Error()}
 }
 
-// restored finds an old version's body: first in what this batch wrote, then
-// in what is stored.
+// restored returns the body of an old version. It searches the batch first, and then the stored rows.
 func (a *applier) restored(version, newest uint64, found bool, p pending) ([]byte, *refusal, error) {
 	if !found {
 		return nil, &refusal{code: api.CodeNotFound}, nil

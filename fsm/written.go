@@ -8,12 +8,12 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// writtenRows lists the rows of documents and of index entries that the latest entries of the
-// log have written. By it a leader says whether something that was read has changed since
-// (Machine.Unchanged). Every replica keeps the list, so that a new leader has it too.
+// writtenRows lists the keys of the documents and index entries that the latest log entries have written. The leader
+// uses it to validate reads (Machine.ValidateReadSet). Every replica maintains the list, so that a new leader has it
+// too.
 //
-// Invariant: the list has every row that an entry behind from has written, and every index entry and
-// document of an owned partition with a version after floor.
+// Invariant: the list has every row that an entry after from has written, and every index entry and document of an
+// owned partition with a version after floor.
 type writtenRows struct {
 	mu    sync.RWMutex
 	from  uint64        // guarded by mu
@@ -24,17 +24,17 @@ type writtenRows struct {
 
 type writtenRow struct {
 	index  uint64        // the last log entry of the batch that wrote the row
-	key    string        // without the group and the time
-	latest hlc.Timestamp // of this row's version and those before it in the list
+	key    string        // without the group and the timestamp
+	latest hlc.Timestamp // the maximum timestamp of this row and all earlier rows in the list
 }
 
-// Bounds of the list. At 5,000 updates a second it reaches back for a second.
+// Limits of the list. At 5,000 updates per second it covers about one second.
 const (
 	maxWritten      = 4096
 	maxWrittenBytes = 512 << 10
 )
 
-// reset forgets everything: what follows is listed. No stored version is after floor.
+// reset empties the list, which then starts after applied. No stored version may be after floor.
 func (w *writtenRows) reset(applied uint64, floor hlc.Timestamp) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,8 +80,8 @@ func (w *writtenRows) add(index uint64, batch *rowKeys) {
 	w.rows = w.rows[gone:]
 }
 
-// any says whether fn is true of a row that was written behind an entry. known is false if the
-// list does not reach back so far.
+// any reports whether fn is true for a row that was written after the entry since. known is false if the list does
+// not reach back that far.
 func (w *writtenRows) any(since uint64, fn func(key string) bool) (hit, known bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
@@ -129,7 +129,7 @@ func (w *writtenRows) eachAfter(at hlc.Timestamp, visit func(key string)) (known
 	return true
 }
 
-// rowKeys are keys, one behind the other.
+// rowKeys is a list of keys in one buffer.
 type rowKeys struct {
 	keys  []byte
 	ends  []int
@@ -138,13 +138,13 @@ type rowKeys struct {
 	unlisted hlc.Timestamp // the latest version that unlist has removed
 }
 
-// add takes a row's key, with the group and without its time.
+// add appends a row's key, which has the group and no timestamp.
 func (r *rowKeys) add(key []byte, at hlc.Timestamp) {
 	r.keys = append(r.keys, key[groupBytes:]...)
 	r.ends, r.times = append(r.ends, len(r.keys)), append(r.times, at)
 }
 
-// younger says whether a row of [start, end) is younger than at. Both have the group.
+// hasNewer reports whether a row in [start, end) has a version after at. Both keys have the group.
 func (r *rowKeys) younger(start, end []byte, at hlc.Timestamp) bool {
 	from := 0
 	for i, to := range r.ends {

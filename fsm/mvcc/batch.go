@@ -7,11 +7,11 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// Batch is a set of changes that becomes visible, and later durable, as one.
+// Batch is a set of changes that becomes visible, and later durable, atomically.
 type Batch struct {
 	e *Engine
 	b any // see batchOf
-	// committed has the changes after Commit. Pebble's batch gives up those that exceed half a memory table.
+	// committed has the changes after Commit. Pebble's batch releases its data if that exceeds half a memory table.
 	committed batchrepr.Reader
 }
 
@@ -20,8 +20,7 @@ func (e *Engine) NewBatch(sizeBytes int) *Batch {
 	return &Batch{e: e, b: dbOf(e).NewBatchWithSize(sizeBytes)}
 }
 
-// SetDocument writes a version and returns the row's bytes as they stand in
-// the batch: valid until the batch is changed again.
+// SetDocument writes a version, and returns its encoded row. The result is valid until the batch is changed again.
 func (b *Batch) SetDocument(key []byte, r *Row) []byte {
 	var head [maxTombstone]byte
 	h := appendRowHeader(head[:0], r)
@@ -35,7 +34,7 @@ func (b *Batch) SetDocument(key []byte, r *Row) []byte {
 	return value
 }
 
-// SetJoined writes a row whose value is two parts.
+// SetJoined writes a row whose value is the concatenation of head and rest.
 func (b *Batch) SetJoined(key, head, rest []byte) error {
 	op := batchOf(b).SetDeferred(len(key), len(head)+len(rest))
 	copy(op.Key, key)
@@ -52,11 +51,11 @@ func (b *Batch) Delete(key []byte) error { return batchOf(b).Delete(key, nil) }
 // DeleteRange removes everything in [start, end).
 func (b *Batch) DeleteRange(start, end []byte) error { return batchOf(b).DeleteRange(start, end, nil) }
 
-// Len is the batch's size in bytes.
+// Len returns the batch's size in bytes.
 func (b *Batch) Len() int { return batchOf(b).Len() }
 
-// Commit applies the batch. Freed is how much, about, was removed in ranges: once
-// it has come to reclaimBytes the engine starts on giving the space back.
+// Commit applies the batch. freed estimates the bytes that its range deletions remove. Once these add up to
+// reclaimBytes, the engine starts a flush to reclaim the space.
 func (b *Batch) Commit(freed uint64) error {
 	if err := b.e.acquire(); err != nil {
 		return err

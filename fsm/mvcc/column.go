@@ -11,9 +11,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Column is some fields of all documents that a collection had in one partition at a closed
-// timestamp, in order of their IDs. Nobody changes it. It has no pointer for each document, so the
-// garbage collector passes over it.
+// Column holds some fields of all documents of a collection in one partition at a closed timestamp, ordered by ID. It
+// is immutable. It has no pointer per document, so it costs Go's garbage collector little.
 type Column struct {
 	At hlc.Timestamp
 	columnRows
@@ -36,10 +35,10 @@ const (
 	maxColumnBytes = 1 << 30
 )
 
-// Len is the number of documents.
+// Len returns the number of documents.
 func (c *columnRows) Len() int { return len(c.ends) }
 
-// Row is a document's ID and its fields.
+// Row returns the ID and the fields of a document.
 func (c *columnRows) Row(i int) (id string, body []byte) {
 	var from columnEnd
 	if i > 0 {
@@ -53,55 +52,54 @@ func (c *columnRows) bytes() int64 {
 	return int64(columnBytes + len(c.ids) + len(c.bodies) + columnRowBytes*len(c.ends))
 }
 
-// ColumnKey names a column.
+// ColumnKey identifies a column.
 type ColumnKey struct {
-	Life       uint64 // of the group's state on this node; see ColumnMemory.NewLife
+	Life       uint64 // of the group's state on this node; see ColumnMemory.NewGeneration
 	Partition  placement.PartitionID
-	Since      placement.Epoch // from when the group owns the partition
+	Since      placement.Epoch // the epoch from which the group owns the partition
 	Collection placement.CollectionID
 	Fields     string
 }
 
-// sameRead says that two columns are for the same reads, in whichever partitions.
+// sameRead reports whether two columns have the same collection and fields, in any partitions.
 func (k *ColumnKey) sameRead(o *ColumnKey) bool {
 	return k.Collection == o.Collection && k.Fields == o.Fields
 }
 
-// ColumnMemory has the columns of all groups of an engine. When it is full, it drops columns that no
-// read has used for a minute, and those of other reads that were never used. It keeps the rest: a
-// collection that does not fit would push each column out before the next read needs it. It is safe
-// for concurrent use.
+// ColumnMemory caches the columns of all groups of an engine. When it is full, it evicts the columns that no read has
+// used for a minute, and those of other reads that were never used. It keeps the rest: otherwise a collection that
+// does not fit would evict each column before the next read needs it. It is safe for concurrent use.
 type ColumnMemory struct {
 	most int64
 
 	mu    sync.Mutex
 	all   map[ColumnKey]*keptColumn // guarded by mu
 	read  map[uint64]struct{}       // guarded by mu; hashes of the keys that NoteRead was given
-	used  int64                     // guarded by mu; by columns, and by those that are being made
-	full  time.Time                 // guarded by mu; when dropping columns last made too little room
+	used  int64                     // guarded by mu; by columns and by builders
+	full  time.Time                 // guarded by mu; when an eviction last freed too little
 	life  uint64                    // guarded by mu
 	stats ColumnStats               // guarded by mu
 }
 
 type keptColumn struct {
 	*Column
-	last time.Time // when it was made or used
+	last time.Time // when it was built or last used
 	used bool
 }
 
-// ColumnStats are the figures of a ColumnMemory.
+// ColumnStats are the statistics of a ColumnMemory.
 type ColumnStats struct {
 	Bytes        int64
-	Hits, Misses uint64 // columns that were asked for
+	Hits, Misses uint64 // of column lookups
 }
 
-// columnIdle is after how long an unused column gives way to another one.
+// columnIdle is the time after which an unused column may be evicted.
 const columnIdle = time.Minute
 
-// Columns is the engine's memory of columns.
+// Columns returns the engine's column cache.
 func (e *Engine) Columns() *ColumnMemory { return e.columns }
 
-// Stats says how much the memory has, and how often it has helped.
+// Stats returns the size and the hit counts of the cache.
 func (m *ColumnMemory) Stats() ColumnStats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -109,7 +107,7 @@ func (m *ColumnMemory) Stats() ColumnStats {
 	return m.stats
 }
 
-// NewLife is a number that no column has yet.
+// NewGeneration returns an unused value for ColumnKey.Generation.
 func (m *ColumnMemory) NewLife() uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -117,7 +115,7 @@ func (m *ColumnMemory) NewLife() uint64 {
 	return m.life
 }
 
-// Get finds a column; nil: there is none.
+// Get returns a cached column, or nil.
 func (m *ColumnMemory) Get(k ColumnKey) *Column {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -131,7 +129,7 @@ func (m *ColumnMemory) Get(k ColumnKey) *Column {
 	return c.Column
 }
 
-// maxNotedReads bounds the keys that a ColumnMemory remembers, at about 4 MiB. It then forgets all.
+// maxNotedReads limits the keys that NoteRead records, to about 4 MiB. The set is then cleared.
 const maxNotedReads = 1 << 18
 
 var columnSeed = maphash.MakeSeed()
@@ -154,7 +152,7 @@ func (m *ColumnMemory) WasRead(k ColumnKey) bool {
 	return ok
 }
 
-// Keep remembers a column, unless the memory has a later one or no room.
+// Keep caches a column, unless a later one is cached or the memory budget is exhausted.
 func (m *ColumnMemory) Keep(k ColumnKey, c *Column) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -168,7 +166,7 @@ func (m *ColumnMemory) Keep(k ColumnKey, c *Column) {
 	}
 }
 
-// Forget drops a column.
+// Forget evicts a column.
 func (m *ColumnMemory) Forget(k ColumnKey) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -182,7 +180,7 @@ func (m *ColumnMemory) forgetLocked(k ColumnKey) {
 	}
 }
 
-// reserve takes room for a column, or gives it back if bytes is below zero. False: there is not so much.
+// reserve reserves memory for a column, and reports whether it fits. A negative bytes releases memory.
 func (m *ColumnMemory) reserve(of *ColumnKey, bytes int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -208,7 +206,7 @@ func (m *ColumnMemory) reserveLocked(of *ColumnKey, bytes int64) bool {
 	return true
 }
 
-// ColumnBuilder makes a column. What it has collected counts as used memory until Column or Discard.
+// ColumnBuilder builds a column. Its data counts against the memory budget until Column or Discard.
 type ColumnBuilder struct {
 	of       *ColumnMemory
 	key      ColumnKey
@@ -223,7 +221,7 @@ type ColumnBuilder struct {
 // Builder begins a column.
 func (m *ColumnMemory) Builder(k ColumnKey) *ColumnBuilder { return &ColumnBuilder{of: m, key: k} }
 
-// Add takes a document, in any order. False: the memory has no room, and there will be no column.
+// Add adds a document, in any order. It returns false, and the builder fails, if the memory budget is exhausted.
 func (b *ColumnBuilder) Add(id string, body []byte) bool {
 	if b.failed {
 		return false
@@ -246,7 +244,8 @@ func (b *ColumnBuilder) Add(id string, body []byte) bool {
 	return true
 }
 
-// Column ends the builder, and is its documents as of a time. Nil: the memory had no room.
+// Column finishes the builder, and returns its documents as a column at a timestamp. It returns nil if the builder
+// has failed.
 func (b *ColumnBuilder) Column(at hlc.Timestamp) *Column {
 	if b.failed {
 		return nil
@@ -264,7 +263,7 @@ func (b *ColumnBuilder) Column(at hlc.Timestamp) *Column {
 			return strings.Compare(x, y)
 		})
 	}
-	// The copy has no room to spare.
+	// Allocate the copy without spare capacity.
 	c := &Column{at, columnRows{bodies: make([]byte, 0, len(from.bodies)), ends: make([]columnEnd, 0, len(order))}}
 	var ids strings.Builder
 	ids.Grow(len(from.ids))

@@ -44,7 +44,7 @@ func TestColumnMemoryIsBounded(t *testing.T) {
 	})
 }
 
-// makeColumn keeps a column of 11 KiB, if there is room.
+// makeColumn caches a column of 11 KiB, if it fits.
 func makeColumn(t *testing.T, m *ColumnMemory, k ColumnKey) {
 	b := m.Builder(k)
 	for i := range 100 {

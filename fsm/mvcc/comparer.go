@@ -9,13 +9,11 @@ import (
 // comparerName is written into every table; it must change if the order does.
 const comparerName = "idb.v1"
 
-// comparer orders keys by their bytes. Split cuts a document version's key
-// after the ID's terminator, so that the engine's filters know documents, not
-// versions, and older versions are stored away from the newest.
+// comparer orders keys by their bytes. Split divides a document version's key after the ID's terminator, so that the
+// engine's Bloom filters index documents instead of versions, and older versions are stored apart from the newest.
 //
-// In the ID part 0x00 is followed by 0xff, or by 0x01 at its end and only
-// there; that makes Split a look at fixed places: a document key has a suffix
-// if and only if the ten bytes at its end begin with the terminator.
+// In an ID, 0x00 is followed by 0xff, or by 0x01 only at the end. So Split checks fixed offsets: a document key has a
+// suffix if and only if its last ten bytes begin with the terminator.
 var comparer = &pebble.Comparer{
 	Name:                 comparerName,
 	Compare:              bytes.Compare,

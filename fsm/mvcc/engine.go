@@ -28,17 +28,14 @@ var ErrClosed = errors.New("mvcc: the state engine is closed")
 // an upgrade that an older program cannot open again.
 const engineFormat = pebble.FormatValueSeparation
 
-// maxReferenceDepth is how many value files the tables over one key may refer to
-// before a compaction writes their values anew. Every flush adds one, and under
-// random updates the compaction that reaches the bound rewrites everything: at
-// 10, three quarters of what a node wrote were values written again. At 256 that
-// costs as much again as the updates where a node has 4 GiB. Scans of documents
-// in 30 value files were as fast as in 10.
+// maxReferenceDepth is the number of value files that the tables over one key may refer to before a compaction
+// rewrites their values. Every flush adds one, and under random updates the compaction that reaches the limit
+// rewrites everything. At 10, rewritten values are three quarters of what a node writes. At 256, they cost as much as
+// the updates themselves on a node with 4 GiB. Scans of documents are as fast with 30 value files as with 10.
 const maxReferenceDepth = 256
 
-// reclaimBytes is how much is removed in ranges before a flush is asked for so
-// that the space comes back soon. Less waits for the next flush: each makes a
-// table and a value file, however small.
+// reclaimBytes is the amount of range-deleted data that triggers a flush, to reclaim the space soon. Less waits for
+// the next regular flush, because each flush creates a table and a value file, however small.
 const reclaimBytes = 4 << 20
 
 // EngineOptions configure the state engine. The zero value works.
@@ -54,29 +51,27 @@ type EngineOptions struct {
 	// CacheBytes is the cache of blocks read from tables. Zero means 32 MiB.
 	CacheBytes int64
 
-	// MaxOpenTables is how many tables are kept open. Too few cost a search the
-	// opening of files; each takes a descriptor. Zero means 512, the least is 64.
+	// MaxOpenTables is the number of tables that are kept open. With too few, lookups must reopen files; each one
+	// takes a file descriptor. Zero means 512, and the minimum is 64.
 	MaxOpenTables int
 
-	// NewestBytes is the memory of newest versions that were written lately, all
-	// groups together; what is found there needs no search in tables. It is used
-	// as far as groups are read here. Columns take up to a quarter as much again, images up to half, and the
-	// codes of vector indexes up to twice as much.
-	// Zero means 16 MiB, less than zero none.
+	// NewestBytes is the size of the cache of newest versions, for all groups together. A hit saves a lookup in the
+	// tables. Only groups that are read on this node use the cache. In addition, columns take up to a quarter of this
+	// size, images up to half, and the codes of vector indexes up to twice as much. Zero means 16 MiB, and a negative
+	// value disables the caches.
 	NewestBytes int64
 
-	// InlineValues keeps all bodies beside their keys. Without it, those of a
-	// quarter KiB and more have files of their own, so that compactions move
-	// keys only; a read of one costs a second block. It can be turned on and off
-	// at any opening.
+	// InlineValues stores all bodies with their keys. Without it, bodies of 256 bytes and more go to separate value
+	// files, so that compactions move only keys; reading such a body costs a second block. The setting may change
+	// whenever the engine is opened.
 	InlineValues bool
 
-	// Logger receives the engine's events. Nil is silent.
+	// Logger receives the engine's events. Nil disables logging.
 	Logger hclog.Logger
 
-	// OnFatal is called when the engine cannot go on (a failed write or sync of
-	// its files, a damaged table). The process must end: what is not on disk
-	// yet may never get there. Called once, from any goroutine. Nil panics.
+	// OnFatal is called when the engine cannot continue, after a failed write or sync of its files, or a damaged
+	// table. The process must exit, because unflushed data may never reach the disk. It is called once, from any
+	// goroutine. Nil panics.
 	OnFatal func(error)
 }
 
@@ -93,12 +88,10 @@ func (o EngineOptions) withDefaults() EngineOptions {
 	return o
 }
 
-// Engine is the node's one state engine, shared by all its groups. It has no
-// write-ahead log: a crash takes it back to some earlier state, whole batches
-// at a time and in their order, and the Raft log brings it forward again.
+// Engine is the node's state engine, which all its groups share. It has no write-ahead log: a crash rolls it back to
+// the state after some earlier batch, and the Raft logs replay the rest.
 //
-// Methods are safe for concurrent use; batches of one group must come from one
-// goroutine at a time.
+// Methods are safe for concurrent use. The batches of one group must come from one goroutine at a time.
 type Engine struct {
 	dir  string
 	opts EngineOptions
@@ -108,20 +101,19 @@ type Engine struct {
 	fatal sync.Once
 	// broken is closed by the first fatal error.
 	broken chan struct{}
-	// opened is set when the engine is: an error before that is the opening's.
+	// opened is set once OpenEngine has succeeded. OpenEngine returns earlier errors itself.
 	opened atomic.Bool
-	// gone is closed by Abandon: who waits for the end of the process after a
-	// fatal error waits no more.
+	// abandoned is closed by Abandon. It releases the goroutines that wait for the process to exit after a fatal
+	// error.
 	gone chan struct{}
 
-	// open is held for reading while the engine is used; Close takes it for
-	// writing, so that it waits for readers instead of pulling the files away.
+	// open is held for reading while the engine is in use. Close takes it for writing, so that it waits for readers
+	// before it closes the files.
 	open   sync.RWMutex
 	closed bool // guarded by open
-	over   bool // the files are closed; guarded by open
+	over   bool // guarded by open
 
-	// flushMu is held during a flush. flushes counts started ones, so that
-	// groups which ask at the same time share one.
+	// flushMu is held during a flush. flushes counts the started flushes, so that concurrent callers can share one.
 	flushMu  sync.Mutex
 	flushes  atomic.Uint64
 	flushErr error // of the last flush; guarded by flushMu
@@ -132,10 +124,10 @@ type Engine struct {
 	ids      *ResidentMemory
 	images   *ResidentMemory
 
-	// freed is what was removed in ranges since the last flush for it.
+	// freed estimates the bytes that range deletions have removed since the last flushSoon.
 	freed atomic.Uint64
 
-	rows atomic.Uint64 // set and deleted by batches; ranges count one
+	rows atomic.Uint64 // set and deleted by batches; a range deletion counts as one
 
 	// rewriting makes compactions copy the values that they would otherwise refer to.
 	rewriting atomic.Bool
@@ -143,7 +135,7 @@ type Engine struct {
 	pacer pacer
 }
 
-// ErrDamagedTable: a file of the engine is not as it was written.
+// ErrDamagedTable means that a file of the engine is corrupt.
 var ErrDamagedTable = errors.New("damaged table")
 
 // OpenEngine opens or creates the engine in dir.
@@ -175,7 +167,7 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	return e, nil
 }
 
-// valueFiles are the files of bodies, with their sizes.
+// valueFiles returns the value files with their sizes.
 func (e *Engine) valueFiles() (map[string]uint64, error) {
 	names, err := e.opts.FS.List(e.dir)
 	if err != nil {
@@ -195,12 +187,12 @@ func (e *Engine) valueFiles() (map[string]uint64, error) {
 	return files, nil
 }
 
-// checkValues misses files of bodies: Pebble 2.1.7 checks its tables when it
-// opens, and panics at the first read of a body that is gone.
+// checkValues detects missing value files. Pebble 2.1.7 checks only its tables when it opens, and panics at the first
+// read of a missing value.
 func (e *Engine) checkValues(files map[string]uint64) error {
 	m := dbOf(e).Metrics().BlobFiles
 	n, bytes := sum(files)
-	if n < m.LiveCount || bytes < m.LiveSize { // a compaction may have made files already
+	if n < m.LiveCount || bytes < m.LiveSize { // a compaction may have created files already
 		now, err := e.valueFiles()
 		if err != nil {
 			return err
@@ -221,9 +213,8 @@ func sum(files map[string]uint64) (n, bytes uint64) {
 	return n, bytes
 }
 
-// removeLogs removes the write-ahead logs, in which nothing is ever written. For
-// each that it finds Pebble flushes an empty memory table in the background and
-// waits for that, on a full disk for ever.
+// removeLogs removes the write-ahead logs, which are always empty. For each one that it finds, Pebble flushes an
+// empty memory table in the background and waits for that, which never ends on a full disk.
 func (e *Engine) removeLogs() error {
 	names, err := e.opts.FS.List(e.dir)
 	if err != nil {
@@ -245,7 +236,7 @@ func pebbleOptions(e *Engine) *pebble.Options {
 		Comparer:           comparer,
 		FormatMajorVersion: engineFormat,
 		DisableWAL:         true,
-		// The engine takes its memory tables out of the cache's share.
+		// Pebble charges its memory tables to the cache.
 		CacheSize:                   e.opts.CacheBytes + 2*int64(e.opts.MemTableBytes),
 		MemTableSize:                uint64(e.opts.MemTableBytes),
 		MemTableStopWritesThreshold: 3,
@@ -302,13 +293,12 @@ func pebbleOptions(e *Engine) *pebble.Options {
 	return po
 }
 
-// FS is the engine's file system.
+// FS returns the engine's file system.
 func (e *Engine) FS() vfs.FS { return e.opts.FS }
 
-// Close flushes, waits for readers and closes the files. After a fatal error it
-// must not be called, unless Abandon was: the process is to end. If the error
-// comes while it flushes, it says so and leaves the files open, and may be
-// called again after Abandon.
+// Close flushes, waits for readers and closes the files. After a fatal error the process must exit instead, and Close
+// may be called only after Abandon. If a fatal error occurs during the flush, Close returns an error and leaves the
+// files open. It may then be called again after Abandon.
 func (e *Engine) Close() error {
 	defer e.pacer.hurry()()
 	e.open.Lock()
@@ -335,8 +325,7 @@ func (e *Engine) Close() error {
 
 var errBroken = errors.New("a fatal error came first")
 
-// lastFlush is a flush that a broken disk ends: the engine itself tries again
-// and again, at once and for ever.
+// lastFlush flushes, but returns on a fatal error. Pebble itself would retry a failed flush forever.
 func (e *Engine) lastFlush() error {
 	flushed, err := dbOf(e).AsyncFlush()
 	if err != nil {
@@ -350,13 +339,13 @@ func (e *Engine) lastFlush() error {
 	return fmt.Errorf("state engine in %s: it was not flushed before it was closed: %w (the log has what is missing)", e.dir, errBroken)
 }
 
-// Abandon lets go of what has met a fatal error and waits for the end of the
-// process, in a process that does not end; Close may be called then. The files
-// must be out of reach: what goes on would write to them.
+// Abandon releases the goroutines that have met a fatal error and wait for the process to exit. It is for a process
+// that keeps running, and may call Close afterwards. The files must be unreachable by then, because these goroutines
+// would write to them.
 func (e *Engine) Abandon() { close(e.gone) }
 
-// acquire keeps the engine open until release. It does not wait for a Close that
-// waits itself: its caller may hold what Close waits for.
+// acquire keeps the engine open until release. It fails instead of waiting for a pending Close, because its caller
+// may hold what Close waits for.
 func (e *Engine) acquire() error {
 	if !e.open.TryRLock() {
 		return ErrClosed
@@ -374,12 +363,12 @@ func (e *Engine) release() { e.open.RUnlock() }
 func (e *Engine) die(err error) {
 	e.fatal.Do(func() {
 		e.opts.OnFatal(fmt.Errorf("state engine in %s: %w", e.dir, err))
-		close(e.broken) // who waits for it finds it reported
+		close(e.broken) // after OnFatal, so that waiters find the error reported
 	})
 }
 
-// Flush makes everything committed before the call durable. Callers that come
-// while one flush runs share the next.
+// Flush makes everything that was committed before the call durable. Callers that arrive during a flush share the
+// next one.
 func (e *Engine) Flush() error {
 	if err := e.acquire(); err != nil {
 		return err
@@ -410,9 +399,9 @@ type EngineMetrics struct {
 	CacheBytes     int64
 	CacheHits      int64
 	CacheMisses    int64
-	NewestBytes    int64 // memory of newest versions
+	NewestBytes    int64 // size of the cache of newest versions
 	NewestHits     uint64
-	NewestMisses   uint64 // that asked the engine while their group's were kept
+	NewestMisses   uint64 // counted only while the group's cache is enabled
 	Columns        ColumnStats
 	ResidentBytes  int64
 	IDBytes        int64
@@ -423,10 +412,10 @@ type EngineMetrics struct {
 	CompactedBytes uint64 // written by compactions
 	CompactionDebt uint64
 	Tables         int64
-	ValueFiles     uint64 // what tables keep bodies in, see InlineValues
+	ValueFiles     uint64 // see EngineOptions.InlineValues
 }
 
-// Metrics are the engine's counters.
+// Metrics returns the engine's counters.
 func (e *Engine) Metrics() (EngineMetrics, error) {
 	if err := e.acquire(); err != nil {
 		return EngineMetrics{}, err
@@ -435,8 +424,8 @@ func (e *Engine) Metrics() (EngineMetrics, error) {
 	m := dbOf(e).Metrics()
 	total := m.Total()
 	return EngineMetrics{
-		// Of the files of bodies Pebble 2.1.7 counts there only what came and went
-		// since it was opened, below zero even; LiveSize has all of them.
+		// For value files, DiskSpaceUsage in Pebble 2.1.7 counts only the change since the engine was opened, which
+		// may be negative. LiveSize counts all of them.
 		DiskBytes:      m.DiskSpaceUsage() - m.BlobFiles.Local.LiveSize + m.BlobFiles.LiveSize,
 		MemTableBytes:  m.MemTable.Size,
 		CacheBytes:     m.BlockCache.Size,
@@ -480,9 +469,8 @@ func (e *Engine) replace(g placement.GroupID, paths []string) error {
 	return err
 }
 
-// RemoveGroup removes everything of a group, durably. Nobody writes to the group any more. What it
-// has in memory is flushed before: the removal would wait for that, and hold every other group's
-// writes back meanwhile.
+// RemoveGroup durably removes all rows of a group, which must no longer be written. It flushes first: otherwise the
+// removal would wait for a flush, and block the writes of all other groups meanwhile.
 func (e *Engine) RemoveGroup(g placement.GroupID) error {
 	if err := e.acquire(); err != nil {
 		return err
@@ -495,9 +483,8 @@ func (e *Engine) RemoveGroup(g placement.GroupID) error {
 	return e.replace(g, nil)
 }
 
-// engineLogger passes the engine's words on. Its Fatalf must not return; the
-// process is about to end, so the goroutine waits for that. While the engine is
-// opened it may: the error comes out of the opening then.
+// engineLogger forwards Pebble's log messages. Fatalf must not return, so it blocks until the process exits. It does
+// return during OpenEngine, which then reports the error.
 type engineLogger struct{ e *Engine }
 
 func (l engineLogger) Infof(format string, args ...any) {
@@ -517,5 +504,5 @@ func (l engineLogger) Fatalf(format string, args ...any) {
 	}
 }
 
-// isNotExist says that a file is missing.
+// isNotExist reports whether an error means that a file is missing.
 func isNotExist(err error) bool { return errors.Is(err, os.ErrNotExist) }

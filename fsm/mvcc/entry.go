@@ -9,16 +9,14 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// An index entry says that a document has a key in an index, from a time on. It has
-// versions as documents do, and the last one may say that the document has the key no
-// more:
+// An index entry records that a document has a key in an index, from a timestamp on. Like a document it has versions,
+// and a version may be a tombstone:
 //
 //	group u32 | kind u8 | index u32 | the document's key | partition u32 | id, 00→00 ff | 00 01 | ^ts
 //	→ format u8 = 1 | flags u8 | length of the document's key uvarint | what the entry stores of the document
 //
-// No document's key is a prefix of another one's in the same index (package fsm/index). To
-// the engine these are keys without a suffix: the middle of one may look like the end of an
-// ID, so that Split could not tell where a timestamp begins.
+// No document's key is a prefix of another one's in the same index (package fsm/index). Pebble treats these keys as
+// having no suffix: the middle of one may look like the end of an ID, so Split could not find the timestamp.
 const (
 	entryFormat    = 1
 	entryGone      = 1 << 0
@@ -32,12 +30,12 @@ const (
 // Entry is one version of an index entry.
 type Entry struct {
 	Index     placement.IndexID
-	Key       []byte // the document's
+	Key       []byte // the indexed key
 	Partition placement.PartitionID
 	Time      hlc.Timestamp
-	Gone      bool // the document has the key no more
+	Gone      bool // a tombstone: the document no longer has the key
 	Stored    []byte
-	id        []byte // as the key has it
+	id        []byte // escaped, as in the row's key
 }
 
 // Clone returns a copy that shares no memory with the entry.
@@ -47,9 +45,9 @@ func (e *Entry) Clone() Entry {
 	return c
 }
 
-// ID is the document's. It is made when it is asked for: of many entries nobody asks.
+// ID returns the document's ID. It is decoded on demand, because many callers do not need it.
 func (e *Entry) ID() string {
-	id, _ := decodeID(e.id) // DecodeEntry has tried
+	id, _ := decodeID(e.id) // DecodeEntry has validated it
 	return id
 }
 
@@ -68,7 +66,7 @@ func EntryID(rest []byte) (string, error) {
 	return decodeID(rest[4 : len(rest)-2])
 }
 
-// AppendEntryValue appends what an entry's version has as its value.
+// AppendEntryValue appends the value of a version of an entry.
 func AppendEntryValue(dst []byte, key []byte, gone bool, stored []byte) []byte {
 	flags := byte(0)
 	if gone {
@@ -80,8 +78,7 @@ func AppendEntryValue(dst []byte, key []byte, gone bool, stored []byte) []byte {
 	return append(binary.AppendUvarint(append(dst, entryFormat, flags), uint64(len(key))), stored...)
 }
 
-// DecodeEntryKey reads which index a version of an entry belongs to, and its time, from
-// its key without the group.
+// DecodeEntryKey returns the index and the timestamp of a version of an entry, from its key without the group.
 func DecodeEntryKey(rest []byte) (x placement.IndexID, at hlc.Timestamp, err error) {
 	if n := len(rest) - suffixBytes; len(rest) < entryRestBytes || Kind(rest[0]) != KindIndex || rest[n-2] != escape || rest[n-1] != terminator {
 		return 0, 0, fmt.Errorf("%w: not an index entry: %x", errKey, rest)
@@ -89,8 +86,8 @@ func DecodeEntryKey(rest []byte) (x placement.IndexID, at hlc.Timestamp, err err
 	return placement.IndexID(binary.BigEndian.Uint32(rest[1:])), timeOf(rest), nil
 }
 
-// DecodeEntry takes a version of an entry apart, whose key is without the group. Key and
-// ID are part of rest, and Stored of value.
+// DecodeEntry decodes a version of an entry, whose key is without the group. The key and the ID alias rest, and
+// Stored aliases value.
 func DecodeEntry(rest, value []byte) (e Entry, err error) {
 	err = e.decode(rest, value)
 	return e, err
@@ -131,21 +128,20 @@ func decodeEntryValue(b []byte) (keyLen int, gone bool, stored []byte, err error
 	return int(n), b[1]&entryGone != 0, b[2+size:], nil
 }
 
-// IndexSpan is all entries of an index.
+// IndexSpan returns the span of all entries of an index.
 func IndexSpan(g placement.GroupID, x placement.IndexID) (start, end []byte) {
 	start = AppendNumbered(nil, g, KindIndex, uint32(x))
 	return start, AppendEnd(nil, start)
 }
 
-// isVersion says that a key is of a version of an entry.
+// isVersion reports whether key is a version of entry.
 func isVersion(key, entry []byte) bool {
 	return len(key) == len(entry)+suffixBytes && bytes.HasPrefix(key, entry)
 }
 
-// EntryAround says what lies around the version of an entry with this full key: whether it
-// exists, what it says, when it was superseded (0: it is the newest) and, of the newest one
-// if it says that the document has the key no more, whether an older version lies under it;
-// those that removed knows are left out.
+// EntryAround describes the version of an entry with this full key: whether it is a tombstone, when it was superseded
+// (0 if it is the newest), and whether it exists. For a newest tombstone, older reports whether an older version
+// exists for which removed is false.
 func (r *Reader) EntryAround(key []byte, removed func(key []byte) bool) (gone bool, superseded hlc.Timestamp, older, found bool, err error) {
 	entry := key[:len(key)-suffixBytes]
 	if r.it.SeekLT(key) && isVersion(r.it.Key(), entry) {
@@ -172,8 +168,8 @@ func (r *Reader) EntryAround(key []byte, removed func(key []byte) bool) (gone bo
 	return gone, superseded, older, true, r.it.Error()
 }
 
-// HasEntry says whether an entry exists now, by its key without a timestamp, and what it stores
-// of the document: that is good until the reader is used again.
+// HasEntry reports whether an entry currently exists, by its key without a timestamp, and returns its payload. The
+// payload is valid until the reader is used again.
 func (r *Reader) HasEntry(entry []byte) (has bool, stored []byte, err error) {
 	r.Keys++
 	if !r.it.SeekGE(entry) || !isVersion(r.it.Key(), entry) {
@@ -187,8 +183,8 @@ func (r *Reader) HasEntry(entry []byte) (has bool, stored []byte, err error) {
 	return !gone, stored, err
 }
 
-// EachNewest calls fn with the newest version of every document in [start, end), deletions too, until
-// it answers false: with the document's key and its ID. The body is the engine's memory.
+// EachNewest calls fn with the key, the ID and the newest version of every document in [start, end), including
+// tombstones, until fn returns false. The body aliases the engine's memory.
 func (r *Reader) EachNewest(start, end []byte, fn func(doc []byte, id string, row Row) (more bool, err error)) error {
 	for ok := r.it.SeekGE(start); ok && bytes.Compare(r.it.Key(), end) < 0; ok = r.it.NextPrefix() {
 		r.Keys++

@@ -10,11 +10,11 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Walk says which entries of an index to go through.
+// IndexScan selects a range of an index's entries.
 type Walk struct {
 	Group    placement.GroupID
 	Index    placement.IndexID
-	From, To []byte // documents' keys: From <= key < To
+	From, To []byte // indexed keys: From <= key < To
 	Reverse  bool
 	At       hlc.Timestamp // 0: the newest versions
 }
@@ -22,8 +22,8 @@ type Walk struct {
 // fewVersions is how many versions of an entry a cursor steps over before it seeks.
 const fewVersions = 3
 
-// Entries calls fn with the entries that exist at the walk's time, until it answers false.
-// fn may use the reader. The entry is good until fn returns.
+// Entries calls fn with the entries that exist at the scan's timestamp, until fn returns false. fn may use the
+// reader. The entry is valid until fn returns.
 func (r *Reader) Entries(w *Walk, fn func(Entry) (more bool, err error)) (err error) {
 	c, err := r.Cursor(w)
 	if err != nil {
@@ -41,10 +41,10 @@ func (r *Reader) Entries(w *Walk, fn func(Entry) (more bool, err error)) (err er
 	return err
 }
 
-// EntryCursor gives the entries of a walk one by one, so that a caller can merge several walks.
-// It reads its reader's state, and is closed before the reader.
+// EntryCursor iterates over an IndexScan, so that a caller can merge several scans. It reads its reader's state, and
+// must be closed before the reader.
 type EntryCursor struct {
-	// Entry is the one that Next has found. It is good until the next call.
+	// Entry is the current entry. It is valid until the next call of Next.
 	Entry Entry
 
 	r            *Reader
@@ -52,7 +52,7 @@ type EntryCursor struct {
 	at           hlc.Timestamp
 	reverse      bool
 	lower, upper []byte
-	entry        []byte // the key of Entry without its time; empty: the walk has not begun
+	entry        []byte // the key of Entry without its timestamp; empty: the scan has not started
 	seek         []byte // scratch
 	version      []byte // in reverse: the key and the value of Entry
 
@@ -62,7 +62,7 @@ type EntryCursor struct {
 
 var cursors = sync.Pool{New: func() any { return new(EntryCursor) }}
 
-// Cursor stands before the first entry of a walk.
+// Cursor returns a cursor that is positioned before the first entry of a scan.
 func (r *Reader) Cursor(w *Walk) (*EntryCursor, error) {
 	it, err := r.iterator()
 	if err != nil {
@@ -79,7 +79,7 @@ func (r *Reader) Cursor(w *Walk) (*EntryCursor, error) {
 	return c, nil
 }
 
-// Close ends the walk. The cursor must not be used any more.
+// Close releases the cursor, which must not be used afterwards.
 func (c *EntryCursor) Close() error {
 	it := c.it
 	c.r, c.it, c.Entry = nil, nil, Entry{}
@@ -87,7 +87,7 @@ func (c *EntryCursor) Close() error {
 	return it.Close()
 }
 
-// Next goes to the next entry that exists at the walk's time; false at the end.
+// Next advances to the next entry that exists at the scan's timestamp. It returns false at the end.
 func (c *EntryCursor) Next() (bool, error) {
 	more, err := c.next()
 	if err == nil {
@@ -96,7 +96,7 @@ func (c *EntryCursor) Next() (bool, error) {
 	return more, err
 }
 
-// Skip has a forward walk continue at a key, which must be beyond Entry's.
+// Skip makes a forward scan continue at a key, which must be after that of Entry.
 func (c *EntryCursor) Skip(to []byte) {
 	c.lower = append(c.lower[:headerBytes+4], to...)
 	c.entry = c.entry[:0]
@@ -142,7 +142,8 @@ func (c *EntryCursor) next() (bool, error) {
 	return false, c.it.Error()
 }
 
-// readForward goes from the newest version of c.entry to the one that the walk sees. key is nil if there is none.
+// readForward moves from the newest version of c.entry to the one that is visible to the scan. key is nil if there is
+// none.
 func (c *EntryCursor) readForward() (key, value []byte, err error) {
 	if timeOf(c.it.Key()) > c.at {
 		c.newer = true

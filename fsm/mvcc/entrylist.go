@@ -6,7 +6,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// EntryList is all entries that one key of an index has, as Newest remembers them:
+// EntryList holds all entries of one index key, in the form that Newest caches:
 //
 //	partition u32 | length uvarint, ID as in keys | length uvarint, what the entry stores …
 type EntryList []byte
@@ -18,8 +18,7 @@ func (l EntryList) Add(e *Entry) EntryList {
 	return append(binary.AppendUvarint(l, uint64(len(e.Stored))), e.Stored...)
 }
 
-// Each calls fn with the entries of the key until it answers false. They are good as long as the
-// list.
+// Each calls fn with the entries of the key until fn returns false. The entries alias the list.
 func (l EntryList) Each(x placement.IndexID, key []byte, fn func(Entry) (more bool)) {
 	part := func() (b []byte) {
 		n, size := binary.Uvarint(l)

@@ -32,24 +32,23 @@ const (
 	endPayload    = 8 + 8 + 8
 	framePayload  = 128 << 10 // a frame is closed before it passes this, if it has a row
 
-	// maxFrameLength is more than any row has. The longest are prepared transactions: documents of
-	// 64 MiB, and with them what was read, which came in one entry.
+	// maxFrameLength exceeds the size of any row. The largest rows are prepared records, with up to 64 MiB of
+	// documents and a read set that fitted into one entry.
 	maxFrameLength = 128 << 20
 )
 
-// Export is a group's rows at one moment, ready to be streamed. It pins the
-// tables of that moment, and the memory tables, until it is closed.
+// Export is a snapshot of a group's rows, ready to be streamed. It pins the tables and the memory tables until it is
+// closed.
 type Export struct {
 	Group   placement.GroupID
-	Applied uint64 // set by whoever knows what it means, before Size and WriteTo
+	Applied uint64 // the caller sets it before Size and WriteTo
 
 	r    *Reader
 	size int64
 }
 
-// NewExport pins the group's rows as they are now. One iterator serves both
-// passes: unlike a snapshot of the engine it is not disturbed when the group's
-// span is replaced meanwhile.
+// NewExport pins the group's current rows. One iterator serves both Size and WriteTo. Unlike an engine snapshot, it
+// is not affected if the group's span is replaced meanwhile.
 func (e *Engine) NewExport(g placement.GroupID) (*Export, error) {
 	r, err := newReader(e, g, &pebble.IterOptions{})
 	if err != nil {
@@ -58,7 +57,7 @@ func (e *Engine) NewExport(g placement.GroupID) (*Export, error) {
 	return &Export{Group: g, r: r}, nil
 }
 
-// Close lets go of the pinned tables.
+// Close releases the pinned tables.
 func (x *Export) Close() error { return x.r.Close() }
 
 // Each reads rows of the pinned state: see Reader.
@@ -66,8 +65,8 @@ func (x *Export) Each(start, end []byte, fn func(key, value []byte) error) error
 	return x.r.Each(start, end, fn)
 }
 
-// Size is the exact length of what WriteTo writes. It walks over the rows, but
-// does not read old versions' values.
+// Size returns the exact number of bytes that WriteTo writes. It scans the rows, but does not read the values of old
+// versions.
 func (x *Export) Size() (int64, error) {
 	if x.size != 0 {
 		return x.size, nil
@@ -92,7 +91,7 @@ func (x *Export) Size() (int64, error) {
 	return x.size, nil
 }
 
-// rowLen is what a row takes in a frame.
+// rowLen returns the size of a row in a frame.
 func rowLen(key, value int) int {
 	return uvarintLen(uint64(key)) + key + uvarintLen(uint64(value)) + value
 }

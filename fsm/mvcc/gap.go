@@ -13,7 +13,7 @@ type Gap struct {
 	Rows     int           // about how many keys it has
 }
 
-// Gaps remembers the gaps that readers have found, so that later readers skip them.
+// Gaps caches the gaps that readers have found, so that later readers skip them.
 type Gaps interface {
 	// GapAt returns the gap that has a key.
 	GapAt(key []byte) (Gap, bool)
@@ -24,7 +24,8 @@ type Gaps interface {
 // minGap is how many steps over deleted keys are worth reporting.
 const minGap = 16
 
-// BehindEntry changes the key of an entry or a document without its time into one that follows all its versions.
+// AfterEntry changes the key of an entry or a document, without a timestamp, into one that follows all its versions.
+// It modifies the key in place.
 func BehindEntry(entry []byte) []byte {
 	entry[len(entry)-1]++
 	return entry

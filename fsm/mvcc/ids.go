@@ -58,8 +58,8 @@ func (r *Reader) FirstIDs(s *Scan, from, to string, perPartition int) (ids []Loc
 	return slices.DeleteFunc(ids, isBeyondLast), last, nil
 }
 
-// previousID is back for the newest versions, without their rows. It needs no seek, because it may leave the
-// iterator before the document.
+// previousID is like back for the newest versions, without reading their rows. It needs no seek, because it may leave
+// the iterator before the document.
 func (l *lane) previousID() (bool, error) {
 	if len(l.doc) == 0 {
 		l.it.SeekLT(l.upper)

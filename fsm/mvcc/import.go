@@ -16,8 +16,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// importFile lists what a complete import consists of. Its presence says that
-// the stream arrived whole and is on disk:
+// importFile describes a complete import. Its presence proves that the whole stream has arrived and is durable:
 //
 //	| "idbsnap\n" | version u32 | group u32 | applied u64 | tables u32 | sum u64 |
 const (
@@ -27,8 +26,7 @@ const (
 	maxTables       = 1 << 20
 )
 
-// Imported is a snapshot that arrived whole and lies in a directory as sorted
-// tables, ready for Install.
+// Imported is a completely received snapshot, stored in a directory as sorted tables and ready for Install.
 type Imported struct {
 	FS      vfs.FS
 	Dir     string
@@ -52,9 +50,8 @@ func tablePath(fs vfs.FS, dir string, n int) string {
 	return fs.PathJoin(dir, fmt.Sprintf("%06d.sst", n))
 }
 
-// OpenImported finds a complete import in dir: one that was finished and not
-// yet removed when the process ended. Nil without an error: there is none, and
-// what lies there can be removed.
+// OpenImported returns the complete import in dir that was finished, but not yet removed, when the process ended. It
+// returns nil without an error if there is none. The directory can then be removed.
 func OpenImported(fs vfs.FS, dir string) (*Imported, error) {
 	path := fs.PathJoin(dir, importFile)
 	b, err := vfs.ReadFile(fs, path, int64(importFileBytes))
@@ -81,15 +78,14 @@ func OpenImported(fs vfs.FS, dir string) (*Imported, error) {
 	}, nil
 }
 
-// Importer takes a snapshot stream as it arrives (Write) and turns it into
-// sorted tables. It holds at most one frame in memory. After an error, or
-// without Finish, nothing of it counts.
+// Importer converts a snapshot stream into sorted tables as it arrives (Write). It holds at most one frame in memory.
+// The import is valid only after Finish has succeeded.
 type Importer struct {
 	e     *Engine
 	dir   string
 	group placement.GroupID
 
-	buf     []byte // of the stream, not yet understood
+	buf     []byte // received bytes that are not decoded yet
 	begun   bool   // the header was read
 	ended   bool   // the end was read
 	done    bool   // Finish succeeded
@@ -118,10 +114,10 @@ func (e *Engine) NewImporter(dir string, g placement.GroupID) (*Importer, error)
 	return &Importer{e: e, dir: dir, group: g, full: tableBytes}, nil
 }
 
-// Applied is the applied index of the snapshot, once its header has arrived.
+// Applied returns the applied index of the snapshot, and whether its header has arrived.
 func (i *Importer) Applied() (uint64, bool) { return i.applied, i.begun }
 
-// Write takes the next bytes of the stream. An error is final.
+// Write consumes the next bytes of the stream. An error is final.
 func (i *Importer) Write(p []byte) (int, error) {
 	if i.err != nil {
 		return 0, i.err
@@ -136,7 +132,7 @@ func (i *Importer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// consume takes what is complete from the buffer and says how much that was.
+// consume decodes the header and the complete frames in the buffer, and returns their size.
 func (i *Importer) consume() (used int, err error) {
 	for {
 		b := i.buf[used:]
@@ -274,7 +270,7 @@ func (i *Importer) closeTable() error {
 	return t.Close()
 }
 
-// Finish says whether the whole stream arrived, and makes it durable.
+// Finish verifies that the whole stream has arrived, and makes the import durable.
 func (i *Importer) Finish() (*Imported, error) {
 	if i.err != nil {
 		return nil, i.err
@@ -305,7 +301,7 @@ func (i *Importer) Finish() (*Imported, error) {
 	return &Imported{FS: fs, Dir: i.dir, Group: i.group, Applied: i.applied, tables: i.tables}, nil
 }
 
-// Abort gives up and removes what was written. It does nothing after Finish.
+// Abort cancels the import and removes its files. It does nothing after Finish.
 func (i *Importer) Abort() error {
 	if i.done {
 		return nil
@@ -315,9 +311,8 @@ func (i *Importer) Abort() error {
 	return errors.Join(err, i.e.opts.FS.RemoveAll(i.dir))
 }
 
-// Install replaces everything of the group with the imported rows, in one
-// step that is durable when Install returns. The import's tables are gone
-// then; its directory is left to the caller.
+// Install replaces all rows of the group with the imported ones, atomically and durably. It consumes the import's
+// tables. The caller must remove the directory.
 func (e *Engine) Install(i *Imported) error {
 	if err := e.replace(i.Group, i.paths()); err != nil {
 		return fmt.Errorf("installing the snapshot of %s: %w", i.Group, err)

@@ -68,20 +68,20 @@ func AppendHeader(dst []byte, g placement.GroupID, k Kind) []byte {
 	return append(dst, byte(k))
 }
 
-// GroupSpan is everything of a group: [start, end).
+// GroupSpan returns the span [start, end) of all rows of a group.
 func GroupSpan(g placement.GroupID) (start, end []byte) {
 	return binary.BigEndian.AppendUint32(nil, uint32(g)), binary.BigEndian.AppendUint32(nil, uint32(g)+1)
 }
 
-// KindSpan is everything of one kind of a group.
+// KindSpan returns the span of a group's rows of one kind.
 func KindSpan(g placement.GroupID, k Kind) (start, end []byte) {
 	return AppendHeader(nil, g, k), AppendHeader(nil, g, k+1)
 }
 
-// TailSlots is how many rows a group's tail has at most.
+// MetadataSlots is the number of slots in a group's ring of metadata rows.
 const TailSlots = 1024
 
-// AppendTailKey appends the key of what an entry left: a slot of a ring.
+// AppendMetadataKey appends the key of an entry's metadata row, which is a slot of the ring.
 func AppendTailKey(dst []byte, g placement.GroupID, index uint64) []byte {
 	return binary.BigEndian.AppendUint16(AppendHeader(dst, g, KindTail), uint16(index%TailSlots))
 }
@@ -95,7 +95,7 @@ func AppendNumbered(dst []byte, g placement.GroupID, k Kind, numbers ...uint32) 
 	return dst
 }
 
-// DecodeNumbered reads the numbers of such a key back.
+// DecodeNumbered decodes the numbers of a key from AppendNumbered.
 func DecodeNumbered(key []byte, numbers ...*uint32) error {
 	if len(key) != headerBytes+4*len(numbers) {
 		return fmt.Errorf("%w: %x", errKey, key)
@@ -106,7 +106,7 @@ func DecodeNumbered(key []byte, numbers ...*uint32) error {
 	return nil
 }
 
-// AppendRequestKey appends the key of a request's record.
+// AppendRequestKey appends the key of a result that is stored in its own row.
 func AppendRequestKey(dst []byte, g placement.GroupID, p placement.PartitionID, time uint64, random *[16]byte) []byte {
 	dst = AppendHeader(dst, g, KindRequest)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(p))
@@ -114,8 +114,8 @@ func AppendRequestKey(dst []byte, g placement.GroupID, p placement.PartitionID, 
 	return append(dst, random[:]...)
 }
 
-// AppendAnswersKey appends the key of a partition's answers that an entry
-// sealed: the largest time of a request in it and the smallest.
+// AppendResultsKey appends the key of a partition's results that the entry at index has checkpointed. last and first
+// are the largest and the smallest request time in the row.
 func AppendAnswersKey(dst []byte, g placement.GroupID, p placement.PartitionID, last, first, index uint64) []byte {
 	dst = AppendNumbered(dst, g, KindAnswers, uint32(p))
 	dst = binary.BigEndian.AppendUint64(dst, last)
@@ -123,7 +123,7 @@ func AppendAnswersKey(dst []byte, g placement.GroupID, p placement.PartitionID, 
 	return binary.BigEndian.AppendUint64(dst, index)
 }
 
-// DecodeAnswersKey takes such a key apart.
+// DecodeResultsKey decodes a key from AppendResultsKey.
 func DecodeAnswersKey(key []byte) (p placement.PartitionID, last, first, index uint64, err error) {
 	if len(key) != AnswersKeyLen || Kind(key[groupBytes]) != KindAnswers {
 		return 0, 0, 0, 0, fmt.Errorf("%w: not of answers: %x", errKey, key)
@@ -132,23 +132,21 @@ func DecodeAnswersKey(key []byte) (p placement.PartitionID, last, first, index u
 	return placement.PartitionID(binary.BigEndian.Uint32(rest)), binary.BigEndian.Uint64(rest[4:]), binary.BigEndian.Uint64(rest[12:]), binary.BigEndian.Uint64(rest[20:]), nil
 }
 
-// AnswersFrom is a partition's sealed answers, those left out whose largest
-// time is below from.
+// ResultsFrom returns the span of a partition's checkpointed result rows whose largest time is at or above from.
 func AnswersFrom(g placement.GroupID, p placement.PartitionID, from uint64) (start, end []byte) {
 	start = AppendNumbered(nil, g, KindAnswers, uint32(p))
 	end = AppendEnd(nil, start)
 	return binary.BigEndian.AppendUint64(start, from), end
 }
 
-// AnswersSpan is a partition's sealed answers whose largest time is below the
-// horizon.
+// ResultsSpan returns the span of a partition's checkpointed result rows whose largest time is below a horizon.
 func AnswersSpan(g placement.GroupID, p placement.PartitionID, below hlc.Timestamp) (start, end []byte) {
 	start = AppendNumbered(nil, g, KindAnswers, uint32(p))
 	end = AppendNumbered(nil, g, KindAnswers, uint32(p))
 	return start, binary.BigEndian.AppendUint64(end, uint64(below))
 }
 
-// RequestSpan is a partition's request records with a time below the horizon.
+// RequestSpan returns the span of a partition's single-result rows whose time is below a horizon.
 func RequestSpan(g placement.GroupID, p placement.PartitionID, below hlc.Timestamp) (start, end []byte) {
 	start = AppendNumbered(nil, g, KindRequest, uint32(p))
 	end = AppendNumbered(nil, g, KindRequest, uint32(p))
@@ -160,12 +158,12 @@ func AppendAuditKey(dst []byte, g placement.GroupID, first uint64) []byte {
 	return binary.BigEndian.AppendUint64(AppendHeader(dst, g, KindAudit), first)
 }
 
-// Role is what a transaction's record is, in its key. Numbers are on disk.
+// Role is the type of a transaction record, as stored in its key. The values are stored on disk.
 type Role uint8
 
 const (
 	RolePrepared  Role = 1 // of a participant that voted yes
-	RoleCommitted Role = 2 // of home, until all participants have resolved
+	RoleCommitted Role = 2 // of the coordinator partition, until all participants have resolved
 )
 
 // AppendTxnKey appends the key of a transaction's record.
@@ -175,13 +173,13 @@ func AppendTxnKey(dst []byte, g placement.GroupID, p placement.PartitionID, r Ro
 	return append(dst, random[:]...)
 }
 
-// TxnSpan is a partition's records in a role.
+// TxnSpan returns the span of a partition's transaction records of one role.
 func TxnSpan(g placement.GroupID, p placement.PartitionID, r Role) (start, end []byte) {
 	start = append(AppendNumbered(nil, g, KindTxn, uint32(p)), byte(r))
 	return start, append(AppendNumbered(nil, g, KindTxn, uint32(p)), byte(r)+1)
 }
 
-// DecodeTxnKey takes the key of a transaction's record apart.
+// DecodeTxnKey decodes a key from AppendTxnKey.
 func DecodeTxnKey(key []byte) (p placement.PartitionID, r Role, time uint64, random [16]byte, err error) {
 	if len(key) != TxnKeyLen || Kind(key[groupBytes]) != KindTxn {
 		return 0, 0, 0, random, fmt.Errorf("%w: not a transaction's: %x", errKey, key)
@@ -201,7 +199,7 @@ func AppendLeaseKey(dst []byte, g placement.GroupID, c placement.CollectionID, r
 	return append(AppendNumbered(dst, g, KindLease, uint32(c)), reader[:]...)
 }
 
-// DecodeLeaseKey takes such a key apart.
+// DecodeLeaseKey decodes a key from AppendLeaseKey.
 func DecodeLeaseKey(key []byte) (c placement.CollectionID, reader [16]byte, err error) {
 	if len(key) != LeaseKeyLen || Kind(key[groupBytes]) != KindLease {
 		return 0, reader, fmt.Errorf("%w: not of a history lease: %x", errKey, key)
@@ -210,8 +208,8 @@ func DecodeLeaseKey(key []byte) (c placement.CollectionID, reader [16]byte, err 
 	return placement.CollectionID(binary.BigEndian.Uint32(key[headerBytes:])), reader, nil
 }
 
-// AppendChangesKey appends the key of changes of a collection in a partition that
-// an entry sealed: they came later than after, and the last of them at last.
+// AppendChangesKey appends the key of the changes of a collection in a partition that the entry at index has
+// checkpointed. Their timestamps are in (after, last].
 func AppendChangesKey(dst []byte, g placement.GroupID, p placement.PartitionID, c placement.CollectionID, last, after hlc.Timestamp, index uint64) []byte {
 	dst = AppendNumbered(dst, g, KindChanges, uint32(p), uint32(c))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(last))
@@ -219,7 +217,7 @@ func AppendChangesKey(dst []byte, g placement.GroupID, p placement.PartitionID, 
 	return binary.BigEndian.AppendUint64(dst, index)
 }
 
-// ChangesKey is such a key, taken apart.
+// ChangesKey is a decoded key from AppendChangesKey.
 type ChangesKey struct {
 	Partition   placement.PartitionID
 	Collection  placement.CollectionID
@@ -227,7 +225,7 @@ type ChangesKey struct {
 	Index       uint64
 }
 
-// DecodeChangesKey takes it apart.
+// DecodeChangesKey decodes a key from AppendChangesKey.
 func DecodeChangesKey(key []byte) (k ChangesKey, err error) {
 	if len(key) != ChangesKeyLen || Kind(key[groupBytes]) != KindChanges {
 		return k, fmt.Errorf("%w: not of changes: %x", errKey, key)
@@ -239,8 +237,7 @@ func DecodeChangesKey(key []byte) (k ChangesKey, err error) {
 	return k, nil
 }
 
-// ChangesSpan is the changes of a collection in a partition, those rows left out
-// whose last change is below from or above to.
+// ChangesSpan returns the span of a collection's change rows in a partition whose last change is in [from, to].
 func ChangesSpan(g placement.GroupID, p placement.PartitionID, c placement.CollectionID, from, to hlc.Timestamp) (start, end []byte) {
 	start = AppendNumbered(nil, g, KindChanges, uint32(p), uint32(c))
 	end = slices.Clone(start)
@@ -252,8 +249,8 @@ func ChangesSpan(g placement.GroupID, p placement.PartitionID, c placement.Colle
 	return binary.BigEndian.AppendUint64(start, uint64(from)), end
 }
 
-// AppendID appends an ID escaped but not ended: what all keys of IDs with this
-// prefix begin with.
+// AppendID appends an escaped ID without the terminator. The result is a prefix of the keys of all IDs that start
+// with id.
 func AppendID(dst []byte, id string) []byte {
 	for i := range len(id) {
 		dst = append(dst, id[i])
@@ -264,15 +261,14 @@ func AppendID(dst []byte, id string) []byte {
 	return dst
 }
 
-// AppendCollection appends what all document keys of a collection in a
-// partition begin with.
+// AppendCollection appends the common prefix of a collection's document keys in a partition.
 func AppendCollection(dst []byte, g placement.GroupID, p placement.PartitionID, c placement.CollectionID) []byte {
 	dst = AppendHeader(dst, g, KindDocument)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(p))
 	return binary.BigEndian.AppendUint32(dst, uint32(c))
 }
 
-// CollectionSpan is all versions of all documents of a collection in a partition.
+// CollectionSpan returns the span of all versions of a collection's documents in a partition.
 func CollectionSpan(g placement.GroupID, p placement.PartitionID, c placement.CollectionID) (start, end []byte) {
 	start = AppendCollection(nil, g, p, c)
 	return start, AppendEnd(nil, start)
@@ -307,7 +303,7 @@ func AppendEnd(dst, prefix []byte) []byte {
 	return dst
 }
 
-// DocumentKey is a document version's key, taken apart.
+// DocumentKey is the decoded key of a document version.
 type DocumentKey struct {
 	Partition  placement.PartitionID
 	Collection placement.CollectionID
@@ -315,8 +311,7 @@ type DocumentKey struct {
 	Time       hlc.Timestamp
 }
 
-// DecodeDocument takes a document version's key apart, the group left out of
-// both: rest is the key after the group.
+// DecodeDocument decodes the key of a document version. rest is the key without the group.
 func DecodeDocument(rest []byte) (DocumentKey, error) {
 	if len(rest) < minDocKey-groupBytes || Kind(rest[0]) != KindDocument {
 		return DocumentKey{}, fmt.Errorf("%w: not a document version: %x", errKey, rest)
@@ -363,10 +358,10 @@ func decodeID(b []byte) (string, error) {
 	return string(out), nil
 }
 
-// TimeOf is when a version was written, by its key.
+// TimeOf returns the timestamp in a version's key.
 func TimeOf(key []byte) hlc.Timestamp { return timeOf(key) }
 
-// timeOf is the timestamp of a document version's full key.
+// timeOf returns the timestamp in a version's full key.
 func timeOf(key []byte) hlc.Timestamp {
 	return hlc.Timestamp(^binary.BigEndian.Uint64(key[len(key)-suffixBytes:]))
 }

@@ -17,12 +17,12 @@ const (
 	partitionReadAhead = 16 << 10
 )
 
-// maxFirstFill bounds the documents that a partition reads ahead on the strength of Scan.Expected.
+// maxFirstFill limits the documents that a partition reads ahead because of Scan.Expected.
 const maxFirstFill = 12
 
-// queue is the next documents of one partition. All queues of a scan share an iterator, so filling
-// one costs a seek. Each fill reads as many documents as all before it: a long scan seeks rarely, and
-// a short one reads little in vain.
+// queue buffers the next documents of one partition. All queues of a scan share an iterator, so filling one costs a
+// seek. Each fill reads as many documents as all earlier ones together. So a long scan seeks rarely, and a short one
+// wastes few reads.
 type queue struct {
 	lane
 	partition placement.PartitionID
@@ -70,9 +70,8 @@ func (q *queue) fill(reverse bool, maxBytes int) error {
 	return nil
 }
 
-// Documents calls fn with every live document of the scan, merged over partitions in order of ID,
-// until it answers false. The row's body is valid until fn returns, and its provenance may be
-// missing. fn may use the reader.
+// Documents calls fn with every live document of the scan, merged over the partitions in ID order, until fn returns
+// false. The row's body is valid until fn returns, and its provenance may be missing. fn may use the reader.
 func (r *Reader) Documents(s *Scan, fn func(id string, row Row) (more bool)) error {
 	return r.LocatedDocuments(s, func(x LocatedID, row *Row) bool { return fn(x.ID, *row) })
 }

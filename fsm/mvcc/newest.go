@@ -10,22 +10,19 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// newestMemory remembers the newest versions, with their bodies, of documents
-// that were written lately, for all groups of the engine. A search in the engine
-// goes through memory tables and every level; this is one look at a hash table.
+// newestMemory caches the newest versions of recently used documents, with their bodies, for all groups of the
+// engine. A hit replaces a search of the memory tables and of every level with one hash table lookup.
 //
-// Who writes fills it, and so does who reads, if nothing was written since: so what
-// it says of a document is what the last batch that wrote it has said, or nothing. In
-// a group that nobody reads here (most replicas of most groups are followers) nothing
-// is kept.
+// Apply fills the cache, and so do readers, if the document was not written since they read it. So the cache has
+// either the version from the last batch that wrote a document, or none. It holds nothing for a group that is not
+// read on this node, which is true of most followers.
 //
-// Shards by hash, two generations in each: when the younger is full, the older is
-// dropped. No row has a pointer in it: the collector of garbage has nothing to
-// look at, however many there are.
+// The cache is sharded by hash, and each shard has two generations. When the newer one is full, the older one is
+// dropped. The rows contain no pointers, so Go's garbage collector does not scan them.
 type newestMemory struct {
 	seed   maphash.Seed
 	most   int           // bytes of rows in a generation of one shard
-	life   atomic.Uint32 // the last life given to a group
+	life   atomic.Uint32 // the last epoch that was assigned to a group
 	hits   atomic.Uint64
 	misses atomic.Uint64
 	shards [newestShards]newestShard
@@ -33,8 +30,8 @@ type newestMemory struct {
 
 const (
 	newestShards = 16
-	// maxNewestBody bounds a body: of larger ones few would fit, and what a read
-	// of one costs is its copies.
+	// maxNewestBody limits the size of a cached body. Few larger ones would fit, and copying dominates the cost of
+	// reading them.
 	maxNewestBody = 8 << 10
 )
 
@@ -42,11 +39,11 @@ type newestShard struct {
 	mu         sync.RWMutex
 	young, old newestTable // guarded by mu
 
-	_ [64]byte // shards are locked by different processors
+	_ [64]byte // padding against false sharing
 }
 
 func newNewestMemory(bytes int64) *newestMemory {
-	// Slots and the growing of tables take about a quarter more than rows.
+	// Slots and spare capacity take about a quarter in addition to the rows.
 	return &newestMemory{seed: maphash.MakeSeed(), most: int(bytes*3/4) / newestShards / 2}
 }
 
@@ -60,36 +57,35 @@ func (n *newestMemory) bytes() (sum int64) {
 	return sum
 }
 
-// Newest is one group's part of the engine's memory of newest versions. Get and Fill
-// may be called by anybody; all else is for who applies, one goroutine at a time:
+// Newest is one group's part of the engine's cache of newest versions. Get and Fill are safe for concurrent use. Only
+// Apply calls the other methods, in this order for each batch:
+//  1. It calls Begin, and commits the batch.
+//  2. It lists the written rows, which the callback of Fill checks.
+//  3. It calls Enabled, and then Put or Invalidate for each document.
+//  4. It publishes the batch.
 //
-//	Begin, commit of a batch, listing what it has written, Kept, Put or Forget of each document in it, publishing
-//
-// A reader asks after it has learned that what it must see is published, so it
-// finds a version that is no older than that, or none. It may find one that is
-// older than what the engine shows at that moment: of a batch that is not
-// published yet.
+// A reader uses the cache after the state that it needs is published. So it finds a version that is at least that
+// new, or none. The version may be older than the engine's, if the newer batch is not published yet.
 type Newest struct {
 	n *newestMemory
 
-	life   atomic.Uint32 // rows of other lives are not seen; 0: nothing is kept
-	wanted atomic.Bool   // somebody has looked lately
-	tired  atomic.Bool   // it was not worth it lately
+	life   atomic.Uint32 // rows of other epochs are invalid; 0: the cache is disabled
+	wanted atomic.Bool   // there was a recent lookup
+	tired  atomic.Bool   // the last trial had too few hits
 	hits   atomic.Uint64 // of this trial
-	// declined counts the fills since the last batch of a rest.
+	// declined counts the fills since the last batch of a backoff.
 	declined atomic.Uint32
 
-	// What the writer alone knows.
+	// Only Apply uses these fields.
 	batches int // of this trial
 	puts    uint64
-	rest    int // batches until there may be another one
+	rest    int // batches until the next trial may start
 }
 
-// Every trialBatches batches it is asked whether it is worth it: a put costs a
-// tenth of what a hit saves. If not nothing of the group is kept any more. If
-// that is because nobody looked, the next look begins anew; if there were looks
-// in vain (more documents than there is memory for), only after restBatches,
-// or after restFills reads without a batch in between: the writes may have ended.
+// After each trial of trialBatches batches, Begin checks whether the cache pays off: a put costs about a tenth of
+// what a hit saves. If it does not, Begin disables the group's cache. If there were no lookups, the next one enables
+// it again. If the lookups missed, because the documents do not fit, the cache stays disabled for backoffBatches.
+// backoffFills reads without a batch in between also end the backoff, because the writes may have ended.
 const (
 	trialBatches = 1024
 	restBatches  = 16 * trialBatches
@@ -97,12 +93,11 @@ const (
 	putsPerHit   = 8
 )
 
-// Newest is the memory of one group; every call begins an empty one.
+// Newest returns a new, empty cache for one group.
 func (e *Engine) Newest() *Newest { return &Newest{n: e.newest} }
 
-// Get finds the newest version of a document, if it is not younger than at (0:
-// however young), with a copy of its body in dst's memory. Not found means that
-// nothing is known.
+// Get returns the cached newest version of a document, unless it is after at (0: no limit). It copies the body into
+// dst. A miss says nothing about the document.
 func (g *Newest) Get(doc []byte, at hlc.Timestamp, dst []byte) (row Row, found bool) {
 	life := g.life.Load()
 	if !g.wanted.Load() {
@@ -136,8 +131,8 @@ func (g *Newest) Get(doc []byte, at hlc.Timestamp, dst []byte) (row Row, found b
 	return row, found
 }
 
-// Begin comes before a batch is committed, and says whether its documents are
-// to be put. If not, nothing is known any more before they are readable.
+// Begin must be called before a batch is committed. It reports whether the batch's documents must be put. If not, the
+// cache is disabled before they become readable.
 func (g *Newest) Begin() bool {
 	if g.life.Load() != 0 {
 		if g.batches++; g.batches < trialBatches {
@@ -172,12 +167,12 @@ func (g *Newest) Begin() bool {
 
 func (g *Newest) begin() { g.life.Store(g.n.life.Add(1)) }
 
-// Kept says whether anything is kept. A reader may have begun that since Begin.
+// Enabled reports whether the cache is in use. A reader may have enabled it since Begin.
 func (g *Newest) Kept() bool { return g.life.Load() != 0 }
 
-// Fill says what a reader has found in the engine to be a document's newest version.
-// changed tells whether the document was written since the reader looked, or may have
-// been. Nothing is filled then, nor if something newer may be known.
+// Fill caches the newest version of a document that a reader has found in the engine. changed must report whether the
+// document may have been written since the reader was opened. Fill does nothing in that case, or if the document is
+// already cached.
 func (g *Newest) Fill(doc []byte, r *Row, changed func() bool) {
 	need := newestFixed + len(doc) + roomFor(len(r.Body))
 	if len(r.Body) > maxNewestBody || need > g.n.most {
@@ -204,15 +199,15 @@ func (g *Newest) Fill(doc []byte, r *Row, changed func() bool) {
 			}
 		}
 	}
-	// What was written is listed before it is put here: it is either listed now, or will
-	// be put.
+	// Apply lists a write before it calls Put. So a concurrent write is either listed now, or its Put will replace
+	// this row.
 	if changed() {
 		return
 	}
 	s.put(g.n, hash, doc, r, need, life)
 }
 
-// Put says that this is the newest version of a document: its batch is committed.
+// Put caches the newest version of a document. Its batch must be committed.
 func (g *Newest) Put(doc []byte, r *Row) {
 	g.puts++
 	need := newestFixed + len(doc) + roomFor(len(r.Body))
@@ -227,7 +222,7 @@ func (g *Newest) Put(doc []byte, r *Row) {
 	s.put(g.n, hash, doc, r, need, g.life.Load())
 }
 
-// put needs so many bytes for a row. s.mu is held.
+// put stores a row that takes need bytes. The caller must hold s.mu.
 func (s *newestShard) put(n *newestMemory, hash uint64, doc []byte, r *Row, need int, life uint32) {
 	i := s.young.find(hash, doc)
 	if i < 0 || s.young.head(i).room < len(r.Body) {
@@ -242,7 +237,7 @@ func (s *newestShard) put(n *newestMemory, hash uint64, doc []byte, r *Row, need
 	s.young.write(i, life, r)
 }
 
-// Forget says that what is known of a document is not true any more.
+// Invalidate removes a document from the cache.
 func (g *Newest) Forget(doc []byte) {
 	hash := maphash.Bytes(g.n.seed, doc)
 	s := g.n.shard(hash)
@@ -252,7 +247,7 @@ func (g *Newest) Forget(doc []byte) {
 	s.old.removeKey(hash, doc)
 }
 
-// Reset forgets everything of the group.
+// Reset invalidates all of the group's rows.
 func (g *Newest) Reset() {
 	if g.life.Load() != 0 {
 		g.begin()
@@ -263,18 +258,20 @@ func (n *newestMemory) shard(hash uint64) *newestShard { return &n.shards[hash>>
 
 // newestTable is one generation of a shard.
 //
-// Invariant: of the rows of a document in both generations at most one is not
-// gone.
+// Invariant: a document has at most one valid row in the two generations.
 type newestTable struct {
 	slots []newestSlot // open addressing, at most half full
-	rows  []byte       // | updated, version, created u64 | life, body length, room u32 | key length u16 | flags u8 | key | room for the body |
-	count int          // slots in use
+	// rows holds the rows, concatenated:
+	//
+	//	| updated, version, created u64 | epoch, body length, capacity u32 | key length u16 | flags u8 | key | body |
+	rows  []byte
+	count int // slots in use
 }
 
 // newestSlot has a part of the key's hash, so that a search seldom reads the row of another key.
 type newestSlot struct {
 	hash uint32
-	row  uint32 // where in rows, plus one; 0: the slot is free
+	row  uint32 // offset in rows, plus one; 0: the slot is free
 }
 
 func slotHash(hash uint64) uint32 { return uint32(hash >> 28) }
@@ -283,13 +280,13 @@ const (
 	newestFlags   = 3*8 + 3*4 + 2
 	newestFixed   = newestFlags + 1
 	newestDeleted = 1 << 0
-	newestGone    = 1 << 1 // the row says nothing
+	newestGone    = 1 << 1 // the row is invalid
 )
 
-// roomFor is how much room a body gets: it may grow a little where it is.
+// capacityFor returns the capacity for a body, which lets it grow slightly in place.
 func roomFor(body int) int { return (body + 16 + 15) &^ 15 }
 
-// newestHead is a row but for its body.
+// newestHead is a decoded row without its body.
 type newestHead struct {
 	row  Row
 	life uint32
@@ -334,7 +331,7 @@ func (t *newestTable) keyAt(i int) []byte {
 	return t.rows[i+newestFixed : i+newestFixed+n]
 }
 
-// find is where the key's row is, or -1.
+// find returns the offset of the key's row, or -1.
 func (t *newestTable) find(hash uint64, key []byte) int {
 	if t.count == 0 {
 		return -1
@@ -342,7 +339,7 @@ func (t *newestTable) find(hash uint64, key []byte) int {
 	return int(t.slot(hash, key).row) - 1
 }
 
-// slot is the key's slot, or the free one where it would be.
+// slot returns the key's slot, or the free slot where it would be inserted.
 func (t *newestTable) slot(hash uint64, key []byte) *newestSlot {
 	mask := uint64(len(t.slots) - 1)
 	for i := hash & mask; ; i = (i + 1) & mask {
@@ -360,7 +357,7 @@ func (t *newestTable) removeKey(hash uint64, key []byte) {
 	}
 }
 
-// add makes a row for a key whose row, if it has one, is gone, and says where.
+// add appends a row for a key that has no valid row, and returns its offset.
 func (t *newestTable) add(n *newestMemory, hash uint64, key []byte, room int) int {
 	if 2*(t.count+1) > len(t.slots) {
 		t.grow(n)
@@ -384,8 +381,7 @@ func (t *newestTable) add(n *newestMemory, hash uint64, key []byte, room int) in
 	return i
 }
 
-// grow makes room for twice as many rows, or for as many without those that are
-// gone.
+// grow rebuilds the slots without the invalid rows, so that at most a quarter of them are in use.
 func (t *newestTable) grow(n *newestMemory) {
 	live := 0
 	t.each(func(int) { live++ })
@@ -400,7 +396,7 @@ func (t *newestTable) grow(n *newestMemory) {
 	})
 }
 
-// each calls fn with the rows that are not gone.
+// each calls fn with the offset of each valid row.
 func (t *newestTable) each(fn func(i int)) {
 	for i := 0; i < len(t.rows); {
 		h := t.head(i)

@@ -87,8 +87,7 @@ func TestNewest(t *testing.T) {
 	if found < 10_000 || quiet == 0 {
 		t.Errorf("found %d, nothing was kept %d times", found, quiet)
 	}
-	// It is given up if nobody looks, and begun again by who does; looks in vain
-	// have it given up for longer.
+	// The cache is disabled without lookups, and the next lookup enables it. Lookups that miss disable it for longer.
 	g := &Newest{n: n}
 	begins := func(most int) (n int) {
 		for n < most && !g.Begin() {
@@ -138,8 +137,7 @@ func TestNewest(t *testing.T) {
 	}
 }
 
-// Readers beside a writer find a version that is no older than what was
-// published before they asked, whole.
+// Readers beside a writer find an intact version that is no older than what was published before their lookup.
 func TestNewestBesideWriter(t *testing.T) {
 	n := newNewestMemory(256 << 10)
 	g := &Newest{n: n}

@@ -22,7 +22,7 @@ const (
 	rowOverhead = 40
 )
 
-// pacer decides whether flushes and compactions rest.
+// pacer decides whether flushes and compactions pause between steps.
 type pacer struct {
 	waiters   atomic.Int32 // callers that wait for a flush or a compaction
 	lastFlush atomic.Int64 // when it began, in Unix nanoseconds
@@ -30,7 +30,7 @@ type pacer struct {
 	written   atomic.Int64 // bytes of memory tables since the last flush began
 }
 
-// hurry ends the rests until the result is called.
+// suspend disables the pauses until done is called.
 func (p *pacer) hurry() (done func()) {
 	p.waiters.Add(1)
 	return func() { p.waiters.Add(-1) }
@@ -42,8 +42,8 @@ func (p *pacer) beginFlush() {
 	p.isCalm.Store(time.Duration(now-p.lastFlush.Swap(now)) > calmInterval)
 }
 
-// noteWrite ends the rests if a memory table fills in less than calmInterval. Otherwise the tables of a bulk load would
-// pile up behind its first flush, and every lookup searches each of them.
+// noteWrite disables the pauses if a memory table fills in less than calmInterval. Otherwise the memory tables of a
+// bulk load would queue up after its first flush, and every lookup searches each of them.
 func (p *pacer) noteWrite(bytes, tableBytes int) {
 	if !p.isCalm.Load() {
 		return
@@ -55,10 +55,10 @@ func (p *pacer) noteWrite(bytes, tableBytes int) {
 	}
 }
 
-// mayRest reports whether writes are slow enough, and nothing waits.
+// mayPause reports whether writes are slow enough, and no caller waits for a flush or a compaction.
 func (p *pacer) mayRest() bool { return p.isCalm.Load() && p.waiters.Load() == 0 }
 
-// pacedFS slows the writers of tables down.
+// pacedFS throttles the writers of tables.
 type pacedFS struct {
 	vfs.FS
 	e *Engine

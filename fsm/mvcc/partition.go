@@ -9,18 +9,17 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// PartitionKinds are the kinds of rows that belong to a partition, whose number comes
-// first in their keys. They are what a partition takes along when it moves.
+// PartitionKinds are the kinds of rows that belong to a partition. Their keys start with its number, and a move
+// copies them.
 var PartitionKinds = [...]Kind{KindCounts, KindGone, KindDocument, KindChanges, KindTxn, KindRequest, KindAnswers}
 
-// PartitionSpan is all rows of one of these kinds.
+// PartitionSpan returns the span of a partition's rows of one of the PartitionKinds.
 func PartitionSpan(g placement.GroupID, k Kind, p placement.PartitionID) (start, end []byte) {
 	start = AppendNumbered(nil, g, k, uint32(p))
 	return start, AppendEnd(nil, start)
 }
 
-// PartitionOf is the partition that a row belongs to, by its key without the group; false:
-// to none.
+// PartitionOf returns the partition of a row from its key without the group, and whether it belongs to one.
 func PartitionOf(rest []byte) (placement.PartitionID, bool) {
 	if len(rest) < 1+4 {
 		return 0, false
@@ -33,8 +32,8 @@ func PartitionOf(rest []byte) (placement.PartitionID, bool) {
 	return 0, false
 }
 
-// EachBack calls fn with the rows of [start, end), the last one first, until it answers
-// false. Key and value are the engine's memory.
+// EachBack calls fn with the rows of [start, end) in reverse order, until fn returns false. The key and the value
+// alias the engine's memory.
 func (r *Reader) EachBack(start, end []byte, fn func(key, value []byte) (more bool, err error)) error {
 	for ok := r.it.SeekLT(end); ok && bytes.Compare(r.it.Key(), start) >= 0; ok = r.it.Prev() {
 		r.Keys++
@@ -49,9 +48,8 @@ func (r *Reader) EachBack(start, end []byte, fn func(key, value []byte) (more bo
 	return r.it.Error()
 }
 
-// Changed calls fn with the key of every row that the committed batch sets or deletes, and with both
-// ends of every range that it removes; end is nil for a single row. They are the batch's
-// memory. size is that of key and value.
+// Changed calls fn with the key of every row that the committed batch sets or deletes, and with the bounds of every
+// range deletion. end is nil for a single row. The keys alias the batch. size is that of the key and the value.
 func (b *Batch) Changed(fn func(start, end []byte, size int)) error {
 	for r := b.committed; ; {
 		kind, key, value, ok, err := r.Next()
@@ -66,8 +64,8 @@ func (b *Batch) Changed(fn func(start, end []byte, size int)) error {
 	}
 }
 
-// Exact reads the row with this key. Of a version that is its full key, with the time. The
-// value is the engine's memory.
+// Exact reads the row with exactly this key, which for a version includes the timestamp. The value aliases the
+// engine's memory.
 func (r *Reader) Exact(key []byte) (value []byte, found bool, err error) {
 	r.Keys++
 	if !r.it.SeekGE(key) || !bytes.Equal(r.it.Key(), key) {

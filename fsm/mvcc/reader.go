@@ -12,29 +12,27 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Reader reads one state of the engine: the one at its creation. It keeps the
-// engine open and old tables on disk, so it is closed soon. Not safe for
-// concurrent use.
+// Reader reads the state of the engine at the reader's creation. It keeps the engine open and old tables on disk, so
+// it must be closed promptly. It is not safe for concurrent use.
 //
-// Bodies in the rows that it returns are the engine's memory, valid until the
-// next call.
+// The bodies of returned rows alias the engine's memory, and are valid until the next call.
 type Reader struct {
 	e    *Engine
 	it   iterator
 	key  []byte // scratch
 	span [2 * groupBytes]byte
 
-	// Keys counts the rows looked at.
+	// Keys counts the rows examined.
 	Keys uint64
 	// Gaps, if set, lets scans skip deleted index entries and documents.
 	Gaps Gaps
 }
 
-// readers are used again: point reads make one each.
+// readers pools Readers, because every point read needs one.
 var readers = sync.Pool{New: func() any { return new(Reader) }}
 
-// NewReader reads everything of a group. The filters of the lowest level are
-// used only if most looked-up keys are expected to be absent or new.
+// NewReader returns a reader of a group's rows. expectAbsent enables the Bloom filters of the lowest level, which pay
+// off if most looked-up keys do not exist there.
 func (e *Engine) NewReader(g placement.GroupID, expectAbsent bool) (*Reader, error) {
 	return newReader(e, g, &pebble.IterOptions{UseL6Filters: expectAbsent})
 }
@@ -57,7 +55,7 @@ func newReader(e *Engine, g placement.GroupID, o *pebble.IterOptions) (*Reader, 
 	return r, nil
 }
 
-// Close lets the engine go on. The reader must not be used any more.
+// Close releases the reader, which must not be used afterwards.
 func (r *Reader) Close() error {
 	e, it := r.e, r.it
 	r.e, r.it, r.Gaps = nil, nil, nil
@@ -93,8 +91,7 @@ func (r *Reader) Each(start, end []byte, fn func(key, value []byte) error) error
 	return r.it.Error()
 }
 
-// EachLazy calls fn with every key of [start, end), until it answers false.
-// Values are read only if asked for.
+// EachLazy calls fn with every key of [start, end), until fn returns false. A value is read only if fn calls value.
 func (r *Reader) EachLazy(start, end []byte, fn func(key []byte, value func() ([]byte, error)) (more bool, err error)) error {
 	for ok := r.it.SeekGE(start); ok && bytes.Compare(r.it.Key(), end) < 0; ok = r.it.Next() {
 		r.Keys++
@@ -105,8 +102,7 @@ func (r *Reader) EachLazy(start, end []byte, fn func(key []byte, value func() ([
 	return r.it.Error()
 }
 
-// First is the first key at or above a key, the engine's memory; nil if none
-// is left in the group.
+// First returns the group's first key at or above key, or nil. The result aliases the engine's memory.
 func (r *Reader) First(key []byte) ([]byte, error) {
 	r.Keys++
 	if !r.it.SeekGE(key) {
@@ -115,8 +111,7 @@ func (r *Reader) First(key []byte) ([]byte, error) {
 	return r.it.Key(), nil
 }
 
-// Newest is the newest version of the document with this key (AppendDocument),
-// a tombstone included.
+// Newest returns the newest version of the document with this key (AppendDocument), which may be a tombstone.
 func (r *Reader) Newest(doc []byte) (Row, bool, error) {
 	r.Keys++
 	if !r.it.SeekPrefixGE(doc) {
@@ -126,7 +121,7 @@ func (r *Reader) Newest(doc []byte) (Row, bool, error) {
 	return row, err == nil, err
 }
 
-// AtTime is the version that was current at ts.
+// AtTime returns the version that was current at ts.
 func (r *Reader) AtTime(doc []byte, ts hlc.Timestamp) (Row, bool, error) {
 	r.Keys++
 	r.key = AppendTime(append(r.key[:0], doc...), ts)
@@ -137,8 +132,7 @@ func (r *Reader) AtTime(doc []byte, ts hlc.Timestamp) (Row, bool, error) {
 	return row, err == nil, err
 }
 
-// Versions calls fn with the document's versions, newest first, until fn
-// answers false.
+// Versions calls fn with the document's versions, newest first, until fn returns false.
 func (r *Reader) Versions(doc []byte, fn func(Row) (more bool, err error)) error {
 	for ok := r.it.SeekPrefixGE(doc); ok; ok = r.it.Next() {
 		r.Keys++
@@ -153,8 +147,8 @@ func (r *Reader) Versions(doc []byte, fn func(Row) (more bool, err error)) error
 	return r.it.Error()
 }
 
-// Numbered is the document's version with a number. A later version has a later time, so behind the newest few it is
-// searched for by time.
+// Numbered returns the document's version with a number. Version numbers increase with timestamps, so beyond the
+// newest few it uses a binary search by timestamp.
 func (r *Reader) Numbered(doc []byte, version uint64) (row Row, found bool, err error) {
 	near := 32
 	err = r.Versions(doc, func(v Row) (more bool, err error) {
@@ -165,7 +159,7 @@ func (r *Reader) Numbered(doc []byte, version uint64) (row Row, found bool, err 
 	if err != nil || found || near > 0 || row.Version < version {
 		return row, found, err
 	}
-	for from, to := hlc.Timestamp(0), row.Updated; from < to; { // it is not before from, and before to
+	for from, to := hlc.Timestamp(0), row.Updated; from < to; { // its timestamp is in [from, to)
 		at := from + (to-from)/2
 		row, found, err = r.AtTime(doc, at)
 		switch {
@@ -180,10 +174,9 @@ func (r *Reader) Numbered(doc []byte, version uint64) (row Row, found bool, err 
 	return Row{}, false, nil
 }
 
-// Neighbours says what lies around the document version with this full key:
-// whether it exists and when it was superseded (0: it is the newest). Of a
-// tombstone that is the newest it says whether an older version lies under it,
-// those that gone knows left out. The row is the version's own if it is a tombstone; of others nothing is read.
+// Neighbours describes the document version with this full key: when it was superseded (0 if it is the newest), and
+// whether it exists. For a newest tombstone, older reports whether an older version exists for which gone is false.
+// row is set only for a tombstone; no body is read.
 func (r *Reader) Neighbours(key []byte, gone func(key []byte) bool) (row Row, superseded hlc.Timestamp, older, found bool, err error) {
 	n := split(key)
 	doc := key[:n]
@@ -207,8 +200,7 @@ func (r *Reader) Neighbours(key []byte, gone func(key []byte) bool) (row Row, su
 	return row, superseded, older, true, r.it.Error()
 }
 
-// Oldest is when the document's oldest versions were written, the oldest first:
-// most of them, or all that there are.
+// Oldest returns the timestamps of up to limit of a document's oldest versions, oldest first.
 func (r *Reader) Oldest(doc []byte, most int) (times []hlc.Timestamp, err error) {
 	for ok := r.it.SeekLT(AppendEnd(nil, doc)); ok && len(times) < most && bytes.HasPrefix(r.it.Key(), doc); ok = r.it.Prev() {
 		r.Keys++
@@ -217,7 +209,7 @@ func (r *Reader) Oldest(doc []byte, most int) (times []hlc.Timestamp, err error)
 	return times, r.it.Error()
 }
 
-// Version is a step of EachVersion.
+// Version is the current position of EachVersion.
 type Version struct {
 	Doc    []byte // the document's key
 	Time   hlc.Timestamp
@@ -228,14 +220,14 @@ type Version struct {
 // Row reads the version itself.
 func (v Version) Row() (Row, error) { return v.r.row() }
 
-// Deleted says whether the version is a tombstone. It reads no body.
+// Deleted reports whether the version is a tombstone. It reads no body.
 func (v Version) Deleted() (bool, error) {
 	row, err := tombstoneAt(v.r.it)
 	return row.Deleted, err
 }
 
-// EachVersion calls fn with every version in [start, end), newest first within
-// a document, until fn answers false. Values are read only if asked for.
+// EachVersion calls fn with every version in [start, end), newest first within a document, until fn returns false.
+// Values are read only on demand.
 func (r *Reader) EachVersion(start, end []byte, fn func(Version) (more bool, err error)) error {
 	var doc []byte
 	for ok := r.it.SeekGE(start); ok && bytes.Compare(r.it.Key(), end) < 0; ok = r.it.Next() {
@@ -283,7 +275,7 @@ func tombstoneAt(it iterator) (Row, error) {
 	return row, nil
 }
 
-// DurableReader reads what would be found after a crash now.
+// DurableReader returns a reader of the state that would survive a crash now.
 func (e *Engine) DurableReader(g placement.GroupID) (*Reader, error) {
 	return newReader(e, g, &pebble.IterOptions{OnlyReadGuaranteedDurable: true})
 }

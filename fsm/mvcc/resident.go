@@ -16,27 +16,27 @@ type ResidentMemory struct {
 	all  map[*Residence]func() // guarded by mu; how to evict each
 }
 
-// Residence is one holder's share of a ResidentMemory.
+// Reservation is one holder's share of a ResidentMemory.
 type Residence struct {
 	bytes int64        // guarded by ResidentMemory.mu
 	last  atomic.Int64 // when it was used, in Unix nanoseconds
 }
 
-// Resident is the engine's budget for resident index entries.
+// Resident returns the engine's budget for resident index entries.
 func (e *Engine) Resident() *ResidentMemory { return e.resident }
 
 // Touch notes that a search has used the holder.
 func (r *Residence) Touch() { r.last.Store(time.Now().UnixNano()) }
 
-// Bytes is how much is reserved.
+// Bytes returns the total of all reservations.
 func (m *ResidentMemory) Bytes() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.used
 }
 
-// Resize makes a holder's share so many bytes, and reports whether they fit. evict is called if the
-// share is taken away. The caller must hold no lock that an evict function takes.
+// Resize sets the size of a reservation, and reports whether it fits. evict is called if the reservation is evicted
+// later. The caller must hold no lock that an evict function takes.
 func (m *ResidentMemory) Resize(r *Residence, bytes int64, evict func()) bool {
 	r.Touch()
 	var evicted []func()
@@ -61,7 +61,7 @@ func (m *ResidentMemory) Resize(r *Residence, bytes int64, evict func()) bool {
 	return fits
 }
 
-// Release ends a holder's share.
+// Release frees a reservation.
 func (m *ResidentMemory) Release(r *Residence) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -92,7 +92,7 @@ func (e *Engine) rewriteBounds(spanBytes float64) ([][]byte, error) {
 	}
 	tables := slices.Concat(levels...)
 	slices.SortFunc(tables, func(a, b pebble.SSTableInfo) int { return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey) })
-	// Most bytes are in value files, of which a table's size says nothing.
+	// Most bytes are in value files, which a table's size does not include.
 	m := dbOf(e).Metrics()
 	perTableByte := 1 + float64(m.BlobFiles.LiveSize)/float64(max(m.Total().TablesSize, 1))
 	bounds, size := [][]byte{{0}}, 0.0
@@ -206,7 +206,7 @@ func (e *Engine) ingestFiller(ctx context.Context, key []byte) error {
 	return err
 }
 
-// rewriteOptions writes the file anew that Pebble writes only when it opens.
+// rewriteOptions rewrites the options file, which Pebble writes only when it opens.
 func (e *Engine) rewriteOptions() error {
 	fs := e.opts.FS
 	names, err := fs.List(e.dir)

@@ -24,11 +24,11 @@ const (
 	maxTombstone = 128
 )
 
-// ErrNewer is returned for what a newer version of the program wrote: nothing
-// is damaged, but this program must not touch it.
+// ErrNewer is returned for data that a newer release has written. Nothing is damaged, but this release must not use
+// it.
 var ErrNewer = field.ErrNewer
 
-// ErrDamaged is returned for bytes that no version wrote.
+// ErrDamaged is returned for corrupt data, which no release can have written.
 var ErrDamaged = field.ErrDamaged
 
 // Row is one version of one document.
@@ -37,7 +37,7 @@ type Row struct {
 	Created hlc.Timestamp
 	Updated hlc.Timestamp // from the key
 	Deleted bool
-	Body    []byte // may be the engine's memory: see who returned it
+	Body    []byte // may alias the engine's memory; see the function that returned it
 	// Provenance is an encoded txn.Provenance, in the same memory as Body. The caches of newest versions omit it.
 	Provenance []byte
 }
@@ -61,7 +61,7 @@ func appendRowHeader(dst []byte, r *Row) []byte {
 	return dst
 }
 
-// DecodeRow reads a row. Body is a part of b.
+// DecodeRow decodes a row. Body aliases b.
 func DecodeRow(b []byte) (Row, error) {
 	if len(b) > 0 && b[0] > provenanceFormat {
 		return Row{}, fmt.Errorf("mvcc: row of format %d: %w", b[0], ErrNewer)

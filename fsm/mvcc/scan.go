@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Scan says which documents of a collection to walk over.
+// Scan selects documents of a collection.
 type Scan struct {
 	Group      placement.GroupID
 	Partitions []placement.PartitionID
@@ -20,10 +20,10 @@ type Scan struct {
 	Before     string // only IDs below this one; empty: up to the end
 	Reverse    bool
 	At         hlc.Timestamp // 0: the newest versions
-	Expected   int           // about how many documents a merge will be asked for; 0: not known
+	Expected   int           // estimated number of documents that the caller of a merge takes; 0: unknown
 }
 
-// span is the scan's part of one partition: [lower, upper).
+// span returns the scan's keys [lower, upper) in one partition.
 func (s *Scan) span(p placement.PartitionID) (lower, upper []byte) {
 	lower = AppendID(AppendCollection(make([]byte, 0, docHeader+len(s.Prefix)), s.Group, p, s.Collection), s.Prefix)
 	upper = AppendEnd(nil, lower)
@@ -48,8 +48,8 @@ func (s *Scan) span(p placement.PartitionID) (lower, upper []byte) {
 	return lower, upper
 }
 
-// lane is one partition's part of a scan, at one of its documents. Its iterator
-// reads the same state as the reader's.
+// partitionCursor iterates over a scan's documents in one partition. Its iterator reads the same state as the
+// reader's.
 type lane struct {
 	r            *Reader
 	it           iterator
@@ -57,14 +57,14 @@ type lane struct {
 	at           hlc.Timestamp
 	doc          []byte // the document's key
 	row          Row
-	bare         bool   // nobody wants the rows
+	bare         bool   // the rows are not needed
 	key          []byte // scratch
 	deleted      deletedRun
 }
 
 func (r *Reader) iterator() (iterator, error) { return iteratorOf(r.it).Clone(pebble.CloneOptions{}) }
 
-// open stands before a partition's documents; next goes to the first one.
+// open positions the cursor before a partition's first document.
 func (l *lane) open(s *Scan, p placement.PartitionID) {
 	if l.at = s.At; l.at == 0 {
 		l.at = hlc.Max
@@ -73,7 +73,7 @@ func (l *lane) open(s *Scan, p placement.PartitionID) {
 	l.doc = l.doc[:0]
 }
 
-// again moves an iterator that was elsewhere to the lane's document.
+// reposition moves the shared iterator back to the cursor's document.
 func (l *lane) again() (err error) {
 	l.key = AppendTime(append(l.key[:0], l.doc...), l.row.Updated)
 	if !l.it.SeekGE(l.key) {
@@ -83,7 +83,7 @@ func (l *lane) again() (err error) {
 	return err
 }
 
-// next goes to the next live document that the scan sees; false at the end.
+// next advances to the next live document that is visible to the scan. It returns false at the end.
 func (l *lane) next(reverse bool) (bool, error) {
 	if reverse {
 		return l.back()
@@ -102,8 +102,7 @@ func (l *lane) next(reverse bool) (bool, error) {
 		l.doc = append(l.doc[:0], key[:split(key)]...)
 		if written > l.at {
 			l.deleted.end(l.r.Gaps)
-			// Newer than what is read. The one wanted is often right behind;
-			// past a few, jump.
+			// The version is too new. The visible one often follows directly, so step a few times before seeking.
 			l.key = AppendTime(append(l.key[:0], l.doc...), l.at)
 			ok = l.it.Next()
 			for i := 0; ok && i < 3 && bytes.Compare(l.it.Key(), l.key) < 0; i++ {
@@ -128,8 +127,8 @@ func (l *lane) next(reverse bool) (bool, error) {
 	return false, l.it.Error()
 }
 
-// back meets a document's oldest version first, so it looks for the visible one
-// from the document's front and then steps before the document.
+// back is next in reverse. The iterator reaches a document's oldest version first, so back seeks to the visible
+// version, and the next call seeks to before the document.
 func (l *lane) back() (bool, error) {
 	ok := false
 	if len(l.doc) == 0 {
@@ -146,7 +145,7 @@ func (l *lane) back() (bool, error) {
 			if err := l.it.Error(); err != nil {
 				return false, err
 			}
-			continue // not there yet at that time
+			continue // it did not exist at that timestamp
 		}
 		if live, err := l.read(); live || err != nil {
 			return live, err
@@ -164,12 +163,12 @@ func (l *lane) read() (live bool, err error) {
 	return err == nil && !l.row.Deleted, err
 }
 
-// id is the document's as the key has it, in the order of IDs.
+// id returns the document's escaped ID, which sorts like the ID.
 func (l *lane) id() []byte { return l.doc[docHeader : len(l.doc)-2] }
 
-// ByPartition calls fn with every live document of the scan, one partition after the other and each in
-// order of ID, until it answers false. So it needs one iterator and merges nothing. Of the first
-// partition it gives documents beyond the ID inside; empty: all.
+// ByPartition calls fn with every live document of the scan, one partition after the other and each in ID order,
+// until fn returns false. So it needs one iterator and no merge. Unless inside is empty, it starts the first
+// partition after that ID.
 func (r *Reader) ByPartition(s *Scan, inside string, fn func(p placement.PartitionID, id string, row Row) (more bool)) (err error) {
 	l := lane{r: r}
 	if l.it, err = r.iterator(); err != nil {

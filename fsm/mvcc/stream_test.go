@@ -580,7 +580,7 @@ func TestOpenCrashes(t *testing.T) {
 	}
 }
 
-// TestSharedFlush: everyone who asks finds his writes durable.
+// TestSharedFlush: every caller finds its writes durable.
 func TestSharedFlush(t *testing.T) {
 	e := testEngine(t, false)
 	const callers = 16
@@ -619,7 +619,7 @@ func TestSharedFlush(t *testing.T) {
 	}
 }
 
-// TestClosed: a closed engine answers with an error, not with a panic.
+// TestClosed: a closed engine returns an error instead of panicking.
 func TestClosed(t *testing.T) {
 	e, err := OpenEngine("state", EngineOptions{FS: pvfs.NewMem()})
 	if err != nil {

@@ -11,22 +11,22 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// The engine notes for every block of a table, and for the whole table, between which
-// timestamps its versions lie. So a search for young versions passes over old blocks. Tables
-// that an earlier release has written lack the notes, and are searched whole.
+// A block property records the range of the version timestamps in each block of a table, and in the whole table. So a
+// search for recent versions skips old blocks. Tables from earlier releases lack the property, and are searched
+// completely.
 const timesProperty = "idb.times"
 
-// walkedKeys is how many keys a search looks at before it pays to begin anew with the notes.
+// unfilteredKeys is the number of keys that a search examines before it is worth opening a filtered iterator.
 const walkedKeys = 100
 
 func collectTimes() pebble.BlockPropertyCollector {
 	return sstable.NewBlockIntervalCollector(timesProperty, versionTimes{}, nil)
 }
 
-// versionTimes tells the engine the timestamp of a version of a document or an index entry.
+// versionTimes maps a version of a document or of an index entry to its timestamp, for the block property.
 type versionTimes struct{}
 
-// MapPointKey says the same of a version and of its removal: neither is passed over without the other.
+// MapPointKey maps a version and its deletion to the same interval, so that neither is skipped without the other.
 func (versionTimes) MapPointKey(key pebble.InternalKey, _ []byte) (sstable.BlockInterval, error) {
 	k := key.UserKey
 	if len(k) < min(minDocKey, minEntryKey) || Kind(k[groupBytes]) != KindDocument && Kind(k[groupBytes]) != KindIndex {
@@ -40,8 +40,8 @@ func (versionTimes) MapRangeKeys(sstable.Span) (sstable.BlockInterval, error) {
 	return sstable.BlockInterval{}, nil // they belong to no row
 }
 
-// Younger finds a document, or an index entry, of [start, end) that has a version younger than at,
-// a tombstone included: its key without a time, or nil if there is none. Values are not read.
+// FirstNewer returns the first document or index entry in [start, end) that has a version after at, including a
+// tombstone. The result is its key without the timestamp, or nil. Values are not read.
 func (r *Reader) Younger(start, end []byte, at hlc.Timestamp) (key []byte, err error) {
 	key, rest := r.younger(r.it, start, end, at, walkedKeys)
 	if rest == nil {
@@ -56,7 +56,7 @@ func (r *Reader) Younger(start, end []byte, at hlc.Timestamp) (key []byte, err e
 	return key, errors.Join(it.Error(), it.Close())
 }
 
-// younger looks at so many keys at most. rest is the next one then.
+// firstNewer examines up to limit keys. If it stops there, rest is the next key.
 func (r *Reader) younger(it iterator, start, end []byte, at hlc.Timestamp, most int) (key, rest []byte) {
 	for ok := it.SeekGE(start); ok && bytes.Compare(it.Key(), end) < 0; ok = it.NextPrefix() {
 		k := it.Key()
@@ -71,8 +71,8 @@ func (r *Reader) younger(it iterator, start, end []byte, at hlc.Timestamp, most 
 	return nil, nil
 }
 
-// AllYounger lists the index entries of [start, end) that may have a version younger than at: their keys without
-// a time, in order. all is false if there are more than limit.
+// AllNewer lists the index entries in [start, end) that may have a version after at, as keys without a timestamp, in
+// order. all is false if there are more than limit.
 func (r *Reader) AllYounger(start, end []byte, at hlc.Timestamp, limit int) (entries [][]byte, all bool, err error) {
 	young := [2]pebble.BlockPropertyFilter{sstable.NewBlockIntervalFilter(timesProperty, uint64(at)+1, math.MaxUint64, nil)}
 	it, err := iteratorOf(r.it).Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: start, UpperBound: end, PointKeyFilters: young[:1]}})

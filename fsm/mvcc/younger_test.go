@@ -11,8 +11,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// A search for young versions finds what a look at all of them finds, whatever was written,
-// removed and rewritten in between; and it passes over old ones.
+// A search for recent versions finds the same as a full scan, whatever was written, removed and rewritten in between,
+// and it skips old versions.
 func TestYounger(t *testing.T) {
 	const docs = 4000
 	rng := rand.New(rand.NewPCG(1, 2))
