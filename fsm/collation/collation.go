@@ -1,12 +1,11 @@
-// Package collation compares strings as people of a language do.
+// Package collation compares strings by the rules of a language.
 //
-// It replaces the strings in a value by keys whose bytes have the language's order, so
-// that whoever compares values need not know of languages. Queries and indexes use the
-// same keys.
+// It replaces the strings in a value with collation keys, whose bytes have the language's order, so the code that
+// compares values needs no knowledge of languages. Queries and indexes use the same keys.
 //
-// Indexes store the keys, and every replica computes them while it applies the log. So
-// they never change: they come from tables of golang.org/x/text/collate that have been the
-// same since Unicode 6.2, and TestKeysStay holds them. A correction is a new version (version.go).
+// Indexes store the keys, and every replica computes them while it applies the log, so they must never change. They
+// come from tables of golang.org/x/text/collate that have been the same since Unicode 6.2, and TestKeysStay pins
+// them. A correction is a new version (version.go).
 package collation
 
 import (

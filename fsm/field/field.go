@@ -1,6 +1,5 @@
-// Package field takes binary records apart: entries of logs, stored rows, and
-// bodies between nodes. They are written by appending, with package
-// encoding/binary and AppendBytes.
+// Package field decodes binary records: log entries, stored rows, and messages between nodes. They are encoded by
+// appending, with package encoding/binary and AppendBytes.
 package field
 
 import (
@@ -22,7 +21,7 @@ var (
 	errLarge  = errors.New("number too large")
 )
 
-// Damage is an ErrDamaged: Err says what is wrong, Left bytes before the end.
+// Damage is an ErrDamaged with details: Err is the defect, found Left bytes before the end of the record.
 type Damage struct {
 	Err  error
 	Left int
@@ -30,29 +29,28 @@ type Damage struct {
 
 func (d *Damage) Error() string { return d.Err.Error() + ": " + ErrDamaged.Error() }
 
-// Is makes it an ErrDamaged.
+// Is makes a Damage match ErrDamaged.
 func (d *Damage) Is(target error) bool { return target == ErrDamaged }
 
-// Unwrap is Err.
+// Unwrap returns Err.
 func (d *Damage) Unwrap() error { return d.Err }
 
-// AppendBytes appends bytes or a string, with the length as an uvarint in front.
+// AppendBytes appends bytes or a string, prefixed by the length as a uvarint.
 func AppendBytes[T ~string | ~[]byte](dst []byte, s T) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
 }
 
-// Reader takes fields off the front of B. After the first failure B is empty and
-// every field is zero, so that callers check once, at the end. What it returns
-// shares B's memory. Fixed integers are big-endian.
+// Reader consumes fields from the front of B. After the first failure B is empty and every field is zero, so callers
+// check for an error once, at the end. Results share B's memory. Fixed-size integers are big-endian.
 type Reader struct {
 	B   []byte
 	err error
 }
 
-// Err is the first failure.
+// Err returns the first failure.
 func (r *Reader) Err() error { return r.err }
 
-// End is the first failure, or that bytes are left.
+// End returns the first failure, or an error if bytes remain.
 func (r *Reader) End() error {
 	if r.err == nil && len(r.B) != 0 {
 		r.Fail(fmt.Errorf("%d bytes after its end", len(r.B)))
@@ -60,15 +58,14 @@ func (r *Reader) End() error {
 	return r.err
 }
 
-// Fail ends the reading with a Damage: err says what is wrong.
+// Fail stops the reader with a Damage that wraps err.
 func (r *Reader) Fail(err error) {
 	if r.err == nil {
 		r.Stop(&Damage{err, len(r.B)})
 	}
 }
 
-// Stop ends the reading with an error of any other kind, mostly ErrNewer. With
-// nil it goes on.
+// Stop stops the reader with any other error, usually ErrNewer. A nil error has no effect.
 func (r *Reader) Stop(err error) {
 	if r.err == nil && err != nil {
 		r.err, r.B = err, nil
@@ -119,8 +116,7 @@ func (r *Reader) U64() uint64 {
 	return v
 }
 
-// Uvarint reads a number. It takes the shortest form only, so that a record has
-// one encoding.
+// Uvarint reads a number. It accepts only the shortest form, so that a record has one encoding.
 func (r *Reader) Uvarint() uint64 {
 	v, n := binary.Uvarint(r.B)
 	if n <= 0 || n > 1 && r.B[n-1] == 0 {
@@ -141,8 +137,8 @@ func (r *Reader) Uvarint32() uint32 {
 	return uint32(v)
 }
 
-// Count reads how many things of at least size bytes follow: no more than limit,
-// nor than fit, so that room may be made for them.
+// Count reads the number of following items, each of at least size bytes. It fails if the number exceeds limit or the
+// remaining bytes, so the caller may safely allocate that many.
 func (r *Reader) Count(size, limit int) int {
 	n := r.Uvarint()
 	if n > uint64(min(limit, len(r.B)/size)) {
@@ -152,7 +148,7 @@ func (r *Reader) Count(size, limit int) int {
 	return int(n)
 }
 
-// Bytes reads what AppendBytes wrote, at most limit bytes; none are nil.
+// Bytes reads what AppendBytes wrote, at most limit bytes. It returns nil for an empty value.
 func (r *Reader) Bytes(limit int) []byte {
 	n := r.Uvarint()
 	if n == 0 {

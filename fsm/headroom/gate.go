@@ -49,7 +49,7 @@ func Admit(ctx context.Context, bytes int) error {
 	return nil
 }
 
-// Await is Admit for a document that is already in memory. It waits as long as the heap has room.
+// Await is Admit for a document that is already in memory. It waits for admission, unless the heap is full.
 func Await(ctx context.Context, bytes int) error {
 	err := Admit(ctx, bytes)
 	if err != nil && Has(0) && GateOf(ctx).Wait(ctx) {

@@ -1,7 +1,7 @@
-// Package headroom tells whether the Go heap has room for a large allocation.
+// Package headroom reports whether the Go heap has space for a large allocation.
 //
-// Each kind of work has a memory budget of its own, and together they exceed what a small node has. So a budget
-// also asks this package before it grants much. Without a Go memory limit there is always room.
+// Each kind of work has its own memory budget, and together they exceed the memory of a small node. So a budget also
+// checks with this package before it grants a large amount. Without a Go memory limit, the check always passes.
 //
 // A Gate passes one of those budgets, that of large documents, from a request to the storage that it reads.
 package headroom
@@ -19,9 +19,9 @@ const (
 	// livePercent is the part of the Go memory limit that live objects may take. The rest is for garbage, and for
 	// the requests that are small or have waited for their budget.
 	livePercent = 70
-	// tightPercent is the part from which on requests read in smaller pages.
+	// tightPercent is the part above which requests read in smaller pages.
 	tightPercent = 40
-	// collectEvery is the least time between two collections that Has starts.
+	// collectEvery is the minimum interval between the collections that Has starts.
 	collectEvery = time.Second
 )
 
@@ -30,8 +30,8 @@ var (
 	collected time.Time // guarded by mu; when Has last started a collection
 )
 
-// Has reports whether the heap can grow by some bytes. It may run the garbage collector before it says no, because
-// the size of the live heap is that of the last collection.
+// Has reports whether the heap can grow by some bytes. It may run the garbage collector before it returns false,
+// because the size of the live heap is that of the last collection.
 func Has(bytes int64) bool {
 	if fits(bytes, livePercent) {
 		return true
@@ -45,7 +45,7 @@ func Has(bytes int64) bool {
 	return fits(bytes, livePercent)
 }
 
-// Limit returns the Go memory limit; math.MaxInt64: there is none.
+// Limit returns the Go memory limit, or math.MaxInt64 if there is none.
 func Limit() int64 { return debug.SetMemoryLimit(-1) }
 
 // IsTight reports whether requests should use less memory where they have the choice.

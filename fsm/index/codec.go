@@ -9,13 +9,13 @@ import (
 	"github.com/impossibledb/idb/fsm/field"
 )
 
-// A definition in logs and on disks:
+// The encoding of a definition in logs and on disk:
 //
 //	version u8, that of the index | flags u8 | name | number of fields, (flags u8, path) … | partial filter |
-//	collation, if it has one | after how many seconds documents expire, if they do | projection, if it has one |
+//	collation, if it has one | TTL in seconds, if it has one | projection, if it has one |
 //	number of included fields, paths, if there are any | kind and options, if the fields have the flag fieldDerived
 //
-// with lengths before strings.
+// Strings have a length prefix.
 const (
 	specSparse    = 1 << 0
 	specHidden    = 1 << 1
@@ -68,7 +68,7 @@ func flag(on bool, bit byte) byte {
 	return 0
 }
 
-// ReadSpec reads one off the front.
+// ReadSpec reads a definition that AppendSpec wrote.
 func ReadSpec(r *field.Reader) api.IndexSpec {
 	if len(r.B) > 0 && r.B[0] == Version3 {
 		ahead := *r

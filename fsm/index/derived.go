@@ -17,7 +17,7 @@ type Configurable interface {
 	Configure(x *Index) (Kind, error)
 }
 
-// Derived is the index's kind: what Configure has returned, if the kind is Configurable.
+// Derived returns the index's kind. For a Configurable kind, that is the result of Configure.
 func (x *Index) Derived() Kind { return x.kind }
 
 // Configured reports whether the index is of a Configurable kind. Its keys are not values of its fields,
@@ -37,7 +37,7 @@ type Reader interface {
 	Reads(x *Index) []string
 }
 
-// topLevel returns the names under which a body may have the beginnings of some paths.
+// topLevel returns the names of the top-level fields of a body at which the paths may begin.
 func topLevel(paths []string) (names []string) {
 	for _, path := range paths {
 		name, _, _ := strings.Cut(path, ".")
@@ -114,7 +114,7 @@ func (k *Keys) Payload(i int) []byte {
 	return k.buf[k.added[i].payload:k.added[i].end]
 }
 
-// listAdded puts the added keys in order.
+// listAdded sorts the added keys, removes duplicates and fills the list.
 func (k *Keys) listAdded() {
 	compare := func(a, b added) int { return bytes.Compare(k.buf[a.start:a.payload], k.buf[b.start:b.payload]) }
 	slices.SortFunc(k.added, func(a, b added) int {

@@ -1,28 +1,27 @@
-// Package index says which entries a document has in an index.
+// Package index computes the keys that a document has in an index.
 //
-// It owns the definition of an index as every replica reads it, and the bytes that
-// order the entries. Every replica evaluates it while it applies the log. So what it
-// answers for a definition and a document is fixed for ever, and it does not use the
-// query language, which may learn. It knows nothing of storage (package fsm/mvcc) nor
-// of queries (package fsm/plan).
+// It owns the definition of an index as every replica reads it, and the encoding of the keys. Every replica runs this
+// code while it applies the log. The keys for a given definition and document must therefore never change, and the
+// package does not use the query language, which may. It knows nothing of storage (package fsm/mvcc) or of query
+// plans (package fsm/plan).
 //
-// A document has one key for each combination of the values that its fields have:
+// A document has one key for each combination of its fields' values:
 //
 //	{city: 1, tags: 1}   {city: "Rome", tags: ["a", "b"]}   Rome,a  Rome,b
 //	                     {city: "Rome"}                     Rome,null
 //	                     {city: "Rome", tags: []}           Rome,undefined
 //
-// Since Version2, fields that lead through one array are combined per element (multikey.go).
+// Since Version2, fields that lead through the same array are combined per element (multikey.go).
 //
-// A path is followed as a filter follows it, into the elements of arrays. Whoever looks
-// a value up finds at least the documents that a filter finds, and applies the filter to
-// them. Three things make a key tell less than the document:
+// A path is resolved as a filter resolves it, descending into arrays. An index scan finds at least the documents that
+// match a filter, and the executor applies the filter to them. Three traits mark keys that have less information than
+// the document:
 //
-//   - Many: the document has several keys.
-//   - Cut: a value's key is longer than its share of MaxKeyBytes, and is cut.
-//   - Wild: the document would have more than MaxKeys keys. It has the key Any instead,
-//     and every look-up has to look at the documents with this key too.
+//   - Multikey: the document has several keys.
+//   - Truncated: a value's key exceeds its field's share of MaxKeyBytes, and is truncated.
+//   - Overflow: the document would have more than MaxKeys keys. It has OverflowKey instead, so every index scan must
+//     also examine the documents with that key.
 //
-// A fourth one, Alike, matters only to whoever answers from the keys alone: values that are
-// equal have one key, however they are written, as 1 and 1.0.
+// A fourth trait, Lossy, matters only to index-only plans: equal values have the same key regardless of their
+// encoding, such as 1 and 1.0.
 package index

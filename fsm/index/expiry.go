@@ -6,14 +6,14 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Dates is the range of the keys of dates up to one, in an index by which documents expire.
+// Dates returns the key range of the dates up to and including to, in a TTL index.
 func (x *Index) Dates(to time.Time) Range {
-	r, _ := Compared(LessOrEqual, doc.AppendTime(nil, to)) // dates compare
+	r, _ := Compared(LessOrEqual, doc.AppendTime(nil, to)) // dates are always comparable
 	return x.AppendRange(nil, 0, r)
 }
 
-// Expired says whether a document has a date in the index's field that is not after one: with
-// several, the earliest counts. A document that a partial index does not have never expires.
+// Expired reports whether a document has a date in the index's field that is not after by. Of several dates, the
+// earliest counts. A document outside a partial index never expires.
 func (x *Index) Expired(id string, body doc.Raw, by time.Time) (expired bool) {
 	if x.byID {
 		body = doc.AppendForeign(nil, id, body)

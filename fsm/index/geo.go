@@ -19,7 +19,7 @@ const (
 	Plane  = "2d"
 )
 
-// Coarse says that a geospatial index has cells above the smallest level: those of lines and polygons.
+// Coarse is the trait of a geospatial index that has cells larger than the leaves: those of lines and polygons.
 const Coarse Traits = 1 << 3
 
 func init() { kinds[Sphere], kinds[Plane] = &Geo{}, &Geo{} }
@@ -236,8 +236,8 @@ const (
 // A document of 16 MiB has fewer if its coordinates are doubles.
 const maxPositions = 1_000_000
 
-// Oversized says why a document has too many positions for a geospatial index; empty: it has not. It parses none
-// of them. From cluster level 5 on, Apply calls it before Misfit.
+// Oversized returns an error message if a document has too many positions for a geospatial index, and "" otherwise.
+// It parses none of them. From cluster level 5 on, Apply calls it before Misfit.
 func (x *Index) Oversized(id string, body doc.Raw) string {
 	const leastPositionBytes = 3
 	g, ok := x.kind.(*Geo)

@@ -8,18 +8,18 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Entry is a key of a global index in two parts. The first field's part decides where the entry
-// is placed, and the other fields' part orders it there.
+// Entry is a key of a global index in two parts. The first field's part determines the entry's partition, and the
+// other fields' part its order there.
 type Entry struct{ First, Rest []byte }
 
-// byFirst is the index by its first field alone.
+// byFirst derives an index on the first field alone.
 func (x *Index) byFirst() *Index {
 	first := *x
 	first.spec.Fields, first.fields, first.spec.Sparse = x.spec.Fields[:1], x.fields[:1], false
 	return &first
 }
 
-// byRest is the index without its first field and its filter, or nil.
+// byRest derives an index without the first field and without the filter. It returns nil if there is only one field.
 func (x *Index) byRest() *Index {
 	if len(x.fields) == 1 {
 		return nil
@@ -30,10 +30,10 @@ func (x *Index) byRest() *Index {
 	return &rest
 }
 
-// First is a global index by its first field alone.
+// First returns an index on the first field of a global index.
 func (x *Index) First() *Index { return x.first }
 
-// Rest is an index of all documents by the other fields of a global index, or nil if it has none.
+// Rest returns an index of all documents on the other fields of a global index, or nil if there are none.
 func (x *Index) Rest() *Index { return x.rest }
 
 // HasArrayInRest reports whether one of a global index's other fields leads to or through an array.
@@ -46,7 +46,7 @@ func (x *Index) HasArrayInRest(id string, body doc.Raw) bool {
 	return keys.Traits&Many != 0
 }
 
-// MayBeCut reports whether a field of a key may have been cut.
+// MayBeTruncated reports whether a field of a key may have been truncated.
 func (x *Index) MayBeCut(key []byte) bool { return len(key) >= x.share }
 
 // HoldsAllMatches reports whether every document that a query finds under a key, other than null, has that key
@@ -57,9 +57,9 @@ func (c *Condition) hasType() bool {
 	return c.types != nil || slices.ContainsFunc(c.Of, func(part Condition) bool { return part.hasType() })
 }
 
-// Entries are a document's keys in a global index. A document whose first field is null or missing
-// has none, for there are many such documents, and no query finds them by an entry. ok is false if
-// the document has more than MaxKeys.
+// Entries returns a document's keys in a global index. A document whose first field is null or missing has none,
+// because there are many such documents and no query looks them up by an entry. ok is false if the document has more
+// than MaxKeys keys.
 func (x *Index) Entries(id string, body doc.Raw) (all []Entry, ok bool) {
 	var keys, firsts Keys
 	x.KeysOf(&keys, id, body)
@@ -79,7 +79,7 @@ func (x *Index) Entries(id string, body doc.Raw) (all []Entry, ok bool) {
 	return all, true
 }
 
-// nothing says that a key of the first field is that of null or of a missing field.
+// isNullish reports whether a key of the first field is that of null or of a missing field.
 func (x *Index) nothing(first []byte) bool {
 	class := first[0]
 	if x.spec.Fields[0].Descending {

@@ -12,43 +12,43 @@ import (
 )
 
 const (
-	// MaxKeyBytes is how long a key is at most, all fields together.
+	// MaxKeyBytes is the maximum length of a key, all fields together.
 	MaxKeyBytes = 1024
-	// MaxKeys is how many keys a document has at most.
+	// MaxKeys is the maximum number of keys of a document.
 	MaxKeys = 1000
-	// MaxValues takes its place for the values that a unique index compares.
+	// MaxValues replaces MaxKeys for the values that a unique index compares.
 	MaxValues = 100_000
-	// MaxValuesBytes is how long the uncut keys of a document are at most, all together: a long value is in each
-	// combination with an array's. Keys that are cut never come near it.
+	// MaxValuesBytes limits the total size of a document's untruncated keys, in which a long value is repeated for
+	// each element of an array. Truncated keys never come near it.
 	MaxValuesBytes = 64 << 20
 )
 
-// Any is the key of a document that would have too many. It is below all others.
+// OverflowKey is the only key of a document that would have too many. It sorts before all other keys.
 var Any = []byte{0}
 
-// Index is a definition as replicas use it. It is read only and safe for concurrent use.
+// Index is a parsed index definition. It is read only and safe for concurrent use.
 type Index struct {
 	spec    api.IndexSpec
 	kind    Kind
 	fields  []path
 	partial Condition
-	share   int              // how long one field's key is at most
-	order   *collation.Order // of strings; nil: by their bytes
-	wild    *wildcard        // nil: it is by its fields
-	first   *Index           // of a global index: the same by its first field alone
-	rest    *Index           // of a global index: all documents by its other fields; nil: it has none
+	share   int              // maximum length of one field's key
+	order   *collation.Order // collation of strings; nil: binary
+	wild    *wildcard        // nil: not a wildcard index
+	first   *Index           // of a global index: see First
+	rest    *Index           // of a global index: see Rest
 	stored  Part             // nil: entries store nothing
 	reads   []string         // of a Reader; nil: it may read any field
 	timed   []string         // of an index with times: the top-level fields that it reads; otherwise nil
 	byID    bool             // a field or the filter reads _id
-	// exact: the keys are those that a unique index compares. Otherwise a document may have more, so
+	// exact is set if the keys are those that a unique index compares. Otherwise a document may have more keys, so
 	// that queries find it.
 	exact bool
 	// maxKeys is MaxKeys, or MaxValues.
 	maxKeys int
 }
 
-// New reads a definition. An error says, for people, why there can be no such index.
+// New parses a definition. An error explains to the user why it is invalid.
 func New(spec *api.IndexSpec) (*Index, error) {
 	maxFields, maxPartial := limits(spec.Version)
 	switch {
@@ -120,16 +120,16 @@ func New(spec *api.IndexSpec) (*Index, error) {
 	return x, nil
 }
 
-// Spec is what the index was made of.
+// Spec returns the index's definition.
 func (x *Index) Spec() *api.IndexSpec { return &x.spec }
 
-// Filter is what all documents of a partial index satisfy.
+// Filter returns the condition that all documents of a partial index satisfy.
 func (x *Index) Filter() *Condition { return &x.partial }
 
 // Partial reports whether the index's filter may leave documents out.
 func (x *Index) Partial() bool { return len(x.partial.Of) > 0 }
 
-// Traits say what an index's keys do not tell; see the package.
+// Traits record where the keys of an index have less information than the documents; see the package comment.
 type Traits uint8
 
 // Bits of Traits. They are on disk.
@@ -137,17 +137,18 @@ const (
 	Many Traits = 1 << 0
 	Cut  Traits = 1 << 1
 	Wild Traits = 1 << 2
-	// Alike does not keep documents from being found. It only says that an entry does not
-	// tell how a value is written: 1.0 has the key of 1.
+	// Lossy does not affect which documents a scan finds. It means that a key does not preserve the encoding of its
+	// value: 1.0 has the key of 1.
 	Alike Traits = 1 << 7
 )
 
-// Keys are one document's keys in an index, in order, each once. They are used again.
+// Keys holds one document's keys in an index, sorted and without duplicates. It can be reused for the next document.
 type Keys struct {
 	Traits Traits
 	// Stored is the part of the document that each of its entries stores; empty: none.
 	Stored doc.Raw
-	// Limit makes Add drop the keys that come after so many bytes, for a caller that only measures. 0: no limit.
+	// Limit makes Add drop further keys once it holds this many bytes, for a caller that only measures. 0 means no
+	// limit.
 	Limit int
 	buf   []byte
 	list  [][]byte
@@ -160,11 +161,11 @@ type Keys struct {
 	created, updated time.Time // of the document, for an index with times
 }
 
-// List is the keys. It is valid until the next call of KeysOf.
+// List returns the keys. They are valid until the next call of KeysOf.
 func (k *Keys) List() [][]byte { return k.list }
 
-// KeysOf finds a document's keys, and what its entries store. An empty body is no document,
-// and has none. An index with times needs KeysOfVersion.
+// KeysOf computes a document's keys, and what its entries store. An empty body means that the document does not
+// exist, and has no keys. An index with times needs KeysOfVersion.
 func (x *Index) KeysOf(k *Keys, id string, body doc.Raw) {
 	x.keysOf(k, id, body)
 	x.storeOf(k, body)
@@ -240,14 +241,13 @@ func (x *Index) appendField(dst []byte, field int, v doc.Raw, t *Traits) []byte 
 	return dst
 }
 
-// arrayKeys finds the keys of a document with arrays in Version1: one for each combination of
-// its fields' values.
+// arrayKeys computes the keys of a document with arrays in Version1: one for each combination of its fields' values.
 func (x *Index) arrayKeys(k *Keys, body doc.Raw) {
 	k.Traits, k.list = Many, k.list[:0]
 	there, combinations := false, 1
 	values := make([][][]byte, len(x.fields))
 	for i := range x.fields {
-		sorted := 0 // so many of the values are in order, each once
+		sorted := 0 // length of the prefix of values[i] that is sorted and has no duplicates
 		x.fields[i].each(body, func(v doc.Raw) {
 			there = there || v != nil
 			if len(values[i]) > 2*x.maxKeys {
@@ -304,13 +304,12 @@ func distinct(keys [][]byte) [][]byte {
 	return slices.CompactFunc(keys, bytes.Equal)
 }
 
-// AppendRange appends a field's range to those of the fields before it, which are points:
-// the keys from From up to To have it. A longer key than fits is cut, so that the range
-// may hold more than it should.
+// AppendRange returns the key range for a range of one field's values. prefix is the key of the preceding fields,
+// which have single values. Bounds that are too long are truncated like keys, so the result may be wider than r.
 func (x *Index) AppendRange(prefix []byte, field int, r Range) Range {
 	from, to := r.From, r.To
 	if x.spec.Fields[field].Hashed {
-		from = appendHash(nil, r.From) // of a point: nothing else is asked of hashes
+		from = appendHash(nil, r.From) // r is a point: hashed fields serve only equality
 		to = After(from)
 	}
 	if len(from) > x.share {

@@ -41,7 +41,7 @@ func Register(name string, kind Kind) {
 	kinds[name] = kind
 }
 
-// Kind is the name of the index's kind.
+// Kind returns the name of the index's kind.
 func (x *Index) Kind() string {
 	if x.wild != nil {
 		return Wildcard
@@ -69,7 +69,7 @@ func (x *Index) AddKey(k *Keys, v doc.Raw) {
 	}
 }
 
-// readKind finds the kind and the collation, and rejects options that do not go together.
+// readKind determines the kind and the collation, and rejects incompatible options.
 func (x *Index) readKind() (err error) {
 	s := &x.spec
 	if len(s.Collation) > 0 {
@@ -126,7 +126,7 @@ func (x *Index) readKind() (err error) {
 	return nil
 }
 
-// Order is how the index compares strings; nil: by their bytes.
+// Order returns the index's collation. nil means binary comparison.
 func (x *Index) Order() *collation.Order { return x.order }
 
 // Unordered reports whether keys are not the fields' values: hashes, collation keys, or those of another kind.
@@ -142,7 +142,7 @@ func (x *Index) Sorted() bool {
 	return x.Kind() == Ordered && !x.order.Outdated()
 }
 
-// Names are the names at the top of documents on which their keys depend.
+// Names returns the top-level fields on which a document's keys depend.
 func (x *Index) Names() (names []string) {
 	add := func(path string) {
 		name, _, _ := strings.Cut(path, ".")
@@ -159,7 +159,7 @@ func (x *Index) Names() (names []string) {
 	return names
 }
 
-// collated is a value with the index's keys in place of strings.
+// collated returns a value with collation keys in place of its strings.
 func (x *Index) collated(v doc.Raw) doc.Raw {
 	if x.order == nil || !collation.HasText(v) {
 		return v
@@ -171,17 +171,17 @@ func (x *Index) appendKey(dst []byte, v doc.Raw) []byte {
 	return doc.AppendOrderedKey(dst, x.collated(v))
 }
 
-// hashKey stands before a hash. It lies between the ends of All.
+// hashKey is the prefix of a hash. It lies within All.
 const hashKey = 0x80
 
 // appendHash appends the key that a hashed field has for a value with some key.
 func appendHash(dst, key []byte) []byte {
-	sum := xxhash.Sum64(key) // which may lie behind dst
+	sum := xxhash.Sum64(key) // key may be in the spare capacity of dst
 	return binary.BigEndian.AppendUint64(append(dst, hashKey), sum)
 }
 
-// Values are what a document holds of a unique index: its keys, none of them cut. ok is false
-// if it has more than MaxValues or MaxValuesBytes.
+// Values computes the values of a document in a unique index: its untruncated keys. ok is false if they exceed
+// MaxValues or MaxValuesBytes.
 func (x *Index) Values(k *Keys, id string, body doc.Raw) (ok bool) {
 	whole := *x
 	whole.share, whole.exact, whole.maxKeys = math.MaxInt, true, MaxValues
@@ -189,16 +189,16 @@ func (x *Index) Values(k *Keys, id string, body doc.Raw) (ok bool) {
 	return k.Traits&Wild == 0
 }
 
-// wildcard is which paths an index by all paths has.
+// wildcard selects the paths of a wildcard index.
 type wildcard struct {
-	only  bool     // those in paths, and all below them; else all others
-	paths []string // none, with only not set: all
+	only  bool     // index only paths and their descendants; otherwise all others
+	paths []string // if empty and only is not set, all paths are indexed
 }
 
 // everything is the path that stands for all.
 const everything = "$**"
 
-// readWildcard is nil for an index by fields.
+// readWildcard parses the paths of a wildcard index. It returns nil for any other index.
 func readWildcard(s *api.IndexSpec) (*wildcard, error) {
 	under, wild := "", false
 	for _, f := range s.Fields {
@@ -230,7 +230,7 @@ func readWildcard(s *api.IndexSpec) (*wildcard, error) {
 	return w, w.project(s.Projection, "")
 }
 
-// project reads a projection, whose maps may stand for paths.
+// project parses a projection, in which nested objects may stand for dotted paths.
 func (w *wildcard) project(raw doc.Raw, in string) error {
 	if raw.Kind() != doc.KindMap || raw.Len() == 0 {
 		return fmt.Errorf(`the projection of an index by all paths is like {"a": 1, "b.c": 1}, or with 0 for those to leave out`)
@@ -268,7 +268,7 @@ func within(path, of string) bool {
 	return strings.HasPrefix(path, of) && (len(path) == len(of) || path[len(of)] == '.')
 }
 
-// has says whether the index has the values at a path.
+// has reports whether the values at a path are indexed.
 func (w *wildcard) has(path string) bool {
 	for _, p := range w.paths {
 		if within(path, p) {
@@ -278,7 +278,7 @@ func (w *wildcard) has(path string) bool {
 	return !w.only
 }
 
-// leads says whether there may be paths below this one that the index has.
+// leads reports whether the path, or some path below it, may be indexed.
 func (w *wildcard) leads(path string) bool {
 	if w.has(path) {
 		return true
@@ -291,8 +291,8 @@ func (w *wildcard) leads(path string) bool {
 	return false
 }
 
-// Covers says whether an index by all paths finds documents by a comparison at this path. A
-// number in a path may be an array's place, and arrays are in the index without their places.
+// Covers reports whether a wildcard index can serve a comparison at a path. It cannot if the path has a number, which
+// may be an array position, because keys do not record positions.
 func (x *Index) Covers(path string) bool {
 	if IsTime(path) {
 		return false
@@ -308,20 +308,19 @@ func (x *Index) Covers(path string) bool {
 	return true
 }
 
-// maxWildPath is how long the key of a path is at most; documents with longer ones have the
-// key Any.
+// maxWildPath is the maximum length of a path's key. A document with a longer one gets OverflowKey.
 const maxWildPath = MaxKeyBytes / 2
 
-// AppendPath appends what stands before the keys of the values at a path.
+// appendPath appends the prefix of the keys of the values at a path.
 func appendPath(dst []byte, path string) []byte {
 	return doc.AppendOrderedKey(dst, doc.AppendString(nil, path))
 }
 
-// AtPath is the range of values at a path, in an index by all paths.
+// AtPath returns the key range for a range of values at a path, in a wildcard index.
 func (x *Index) AtPath(path string, r Range) Range {
 	before := appendPath(nil, BodyPath(path))
 	if len(before) > maxWildPath {
-		return Range{From: All.To, To: All.To} // such documents have the key Any
+		return Range{From: All.To, To: All.To} // such documents have OverflowKey
 	}
 	return x.AppendRange(before, 0, Range{From: cut(r.From, len(before)), To: cutEnd(r.To, len(before)), Point: r.Point})
 }

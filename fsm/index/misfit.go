@@ -8,22 +8,22 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Checker is a Kind that some documents do not fit. A write of such a document is rejected, and a build
-// that finds one fails. Check runs in Apply, under the same rules as Keys. Keys must accept these
-// documents too, because a transaction may have been prepared before the index existed.
+// Checker is a Kind that cannot index some documents. A write of such a document is rejected, and a build that finds
+// one fails. Check runs in Apply, under the same rules as Keys. Keys must accept these documents too, because a
+// transaction may have been prepared before the index existed.
 type Checker interface {
 	// Check returns nil if the document fits.
 	Check(x *Index, body doc.Raw) *Misfit
 }
 
-// Misfit is why a document cannot be in an index.
+// Misfit is the reason why a document cannot be indexed.
 type Misfit struct {
 	Mongo  int32 // MongoDB's code for it; 0: none
 	Reason string
 }
 
 const (
-	// maxMisfitText leaves room for the code in a recorded response, which has 255 bytes.
+	// maxMisfitText leaves space for the code in a recorded response, which has 255 bytes.
 	maxMisfitText = 236
 	misfitCode    = " (code "
 )
@@ -34,8 +34,8 @@ func (x *Index) Checks() bool {
 	return ok
 }
 
-// Misfit says why a document does not fit the index; empty: it fits, or the filter leaves it out.
-// MisfitCode finds MongoDB's code in the text.
+// Misfit returns the reason why a document cannot be indexed, or "" if it can or the filter excludes it. MisfitCode
+// extracts MongoDB's code from the text.
 func (x *Index) Misfit(id string, body doc.Raw) string {
 	kind, ok := x.kind.(Checker)
 	if !ok || len(body) == 0 {

@@ -94,10 +94,10 @@ func (x *Index) expandedKeys(k *Keys, body doc.Raw) {
 	k.list = distinct(k.list)
 }
 
-// rest are the names that a cursor has yet to follow.
+// rest returns the names that a cursor has yet to follow.
 func (e *expansion) rest(c cursor) []string { return e.fields[c.field].names[c.part:] }
 
-// value are the tuples of a value that the cursors have reached; nil is a missing one.
+// value returns the tuples of a value that the cursors have reached; nil is a missing value.
 func (e *expansion) value(v doc.Raw, at []cursor) []tuple {
 	if v.Kind() == doc.KindArray {
 		return e.array(v, at)
@@ -141,7 +141,7 @@ func (e *expansion) advance(at []cursor) (same, others []cursor) {
 	return same, others
 }
 
-// array are the tuples of an array's elements. A name that is a number selects one element.
+// array returns the tuples of an array's elements. A name that is a number selects one element.
 func (e *expansion) array(array doc.Raw, at []cursor) []tuple {
 	var each, selecting []cursor
 	out := e.members(nil, nil)
@@ -150,7 +150,7 @@ func (e *expansion) array(array doc.Raw, at []cursor) []tuple {
 		switch {
 		case c.part == len(p.names) || p.index[c.part] < 0 || e.exact && p.index[c.part] >= array.Len():
 			each = append(each, c)
-		case !e.exact: // a filter also looks for a field of that name in every element
+		case !e.exact: // a filter also matches a field of that name in every element
 			var u union
 			end := []cursor{{c.field, len(p.names)}}
 			p.elements(array, c.part, func(v doc.Raw) { e.add(&u, e.members(v, end)) })

@@ -7,20 +7,20 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Part is some fields of documents, and _id where a body has it. A query that reads only these
-// fields finds in a document's part what the document would tell.
+// Part selects some fields of documents, and _id if a body has it. A query that reads only these fields gets the same
+// result from a document's part as from the document.
 type Part []partField
 
 // partField is a field of a Part, and what the part has of its value.
 type partField struct {
 	name string
 	all  bool // the whole value
-	in   Part // else these fields of a map; a value of another kind is there whole
+	in   Part // otherwise these fields of an object; any other value is kept whole
 }
 
-// PartOf is the part with the fields at these paths.
+// PartOf returns the part with the fields at these paths.
 func PartOf(paths []string) (p Part) {
-	p.add([]string{doc.FieldID}) // as its writer wrote it; Append expects it first
+	p.add([]string{doc.FieldID}) // in its original encoding; Append expects it first
 	for _, path := range paths {
 		p.add(strings.Split(path, "."))
 	}
@@ -38,7 +38,7 @@ func (p *Part) add(path []string) {
 	}
 }
 
-// Has says whether the part has the field at a path.
+// Has reports whether the part includes the field at a path.
 func (p Part) Has(path string) bool {
 	for name := range strings.SplitSeq(path, ".") {
 		f := p.find([]byte(name))
@@ -69,7 +69,7 @@ func (p Part) Append(dst []byte, body doc.Raw) []byte {
 
 func (p Part) appendMap(dst []byte, v doc.Raw) []byte {
 	start, n := len(dst), 0
-	dst = append(dst, 0) // the head of a small map
+	dst = append(dst, 0) // the header of a small object
 	for it := v.Iter(); n < len(p) && it.Next(); {
 		f := p.find(it.Key())
 		if f == nil {

@@ -153,8 +153,8 @@ func (x *Index) addRange(c *Condition, op Op, v doc.Raw) error {
 	return nil
 }
 
-// Satisfying is Compared for the filter of a partial index. In Version2 that filter looks at values,
-// whole arrays included, and not at index keys.
+// Satisfying is Compared for the filter of a partial index. In Version2 that filter compares values, including whole
+// arrays, and not index keys.
 func (x *Index) Satisfying(op Op, v doc.Raw) (r Range, ok bool) {
 	if r, ok = Compared(op, v); x.version1() || ok && !v.IsNull() {
 		return r, ok
@@ -187,8 +187,8 @@ var bsonTypes = []bsonType{
 	{"long", 18, classNumber}, {"decimal", 19, classNumber}, {"minKey", -1, 0x08}, {"maxKey", 127, 0xf0},
 }
 
-// OfType is where the keys of a type's values lie, among those of the types that compare with it.
-// ok is false for arrays, whose elements have the keys.
+// OfType returns the key range of a type's values, which it shares with the types that compare with it. ok is false
+// for arrays, which are indexed by their elements.
 func OfType(name string) (r Range, ok bool) {
 	i := slices.IndexFunc(bsonTypes, func(t bsonType) bool { return t.name == name })
 	if i < 0 || name == "array" {
@@ -264,7 +264,7 @@ func (x *Index) holds(c *Condition, body doc.Raw) (ok bool) {
 	return ok
 }
 
-// needsValue reports whether the comparison tells a missing field from null.
+// needsValue reports whether the comparison distinguishes a missing field from null.
 func (c *Condition) needsValue() bool { return c.exists || c.types != nil }
 
 // Includes reports whether the index has every document for which the field has a value in a range
@@ -276,7 +276,7 @@ func (c *Condition) Includes(r Range) bool {
 // IncludesType is Includes for the values of a type; empty: of any type.
 func (c *Condition) IncludesType(name string) bool { return c.exists || slices.Contains(c.types, name) }
 
-// Paths are the fields that the condition compares.
+// Paths returns the fields that the condition compares.
 func (c *Condition) Paths() (paths []string) {
 	if c.Path != "" {
 		return []string{c.Path}

@@ -8,10 +8,10 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// path is a dotted path, taken apart.
+// path is a parsed dotted path.
 type path struct {
 	names []string
-	index []int // of a name that is an array's index, else -1
+	index []int // for each name, its value as an array index, or -1
 }
 
 func newPath(text string) path {
@@ -27,7 +27,7 @@ func newPath(text string) path {
 	return p
 }
 
-// CheckPath says why there can be no index by a path; nil: there can.
+// CheckPath returns an error if a path cannot be indexed.
 func CheckPath(text string) error {
 	first, _, _ := strings.Cut(text, ".")
 	switch {
@@ -52,8 +52,7 @@ func CheckPath(text string) error {
 	return nil
 }
 
-// plain is the value that a path leads to through maps only; nil: none. array says that
-// it meets an array.
+// plain returns the value that a path leads to through objects only, or nil. array is set if the path meets an array.
 func (p *path) plain(v doc.Raw) (value doc.Raw, array bool) {
 	last := len(p.names) - 1
 	for i, name := range p.names {
@@ -72,9 +71,8 @@ func (p *path) plain(v doc.Raw) (value doc.Raw, array bool) {
 	return v, false
 }
 
-// each calls fn with every value that a filter looks at by this path, whole arrays left
-// out: with nil for a missing one, and with undefined for an empty array. It calls fn at
-// least once.
+// each calls fn with every value that a filter tests at this path, except whole arrays. It passes nil for a missing
+// value and undefined for an empty array, and calls fn at least once.
 func (p *path) each(v doc.Raw, fn func(doc.Raw)) {
 	any := false
 	p.follow(v, 0, func(v doc.Raw) { any = true; fn(v) })
@@ -129,7 +127,7 @@ func (p *path) elements(array doc.Raw, part int, fn func(doc.Raw)) {
 		case kind == doc.KindArray:
 			p.elements(v, part+1, fn)
 			if part+1 == len(p.names) {
-				fn(v) // a filter looks at it as a whole, too
+				fn(v) // a filter also tests the array as a whole
 			}
 		case part+1 == len(p.names):
 			fn(v)
@@ -139,8 +137,8 @@ func (p *path) elements(array doc.Raw, part int, fn func(doc.Raw)) {
 	}
 }
 
-// compared calls fn with the values that a query's comparison looks at, from a part of the path on:
-// with nil for a missing one, and with an array at the end as well as its elements.
+// compared calls fn with the values that a query's comparison tests, from a part of the path on. It passes nil for a
+// missing value. For an array at the end of the path, it passes the elements and the array.
 func (p *path) compared(v doc.Raw, part int, fn func(doc.Raw)) {
 	v, _ = doc.Field(v, p.names[part])
 	p.comparedIn(v, part+1, fn)

@@ -7,15 +7,15 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Range is a range of the keys that one field's values have: From <= key < To. No key
-// is a prefix of another one, so a prefix stands for all that begin with it.
+// Range is a range of index keys: From <= key < To. No key is a prefix of another, so a prefix stands for all keys
+// that begin with it.
 type Range struct {
 	From, To []byte
 	Point    bool // From is the key of one value
-	Whole    bool // and of a document: no further field follows
+	Whole    bool // From is also a complete key: no further field follows
 }
 
-// Op compares a field with a constant. Numbers are on disk.
+// Op compares a field with a constant. Its values are stored on disk.
 type Op uint8
 
 // The comparisons.
@@ -40,19 +40,18 @@ var (
 	null      = doc.Raw(doc.AppendNull(nil))
 	undefined = doc.Raw(doc.AppendUndefined(nil))
 
-	// All are the keys of all values.
+	// All has the keys of all values.
 	All = Range{From: []byte{lowest}, To: []byte{highest}}
-	// Nothing are the keys of null and of missing fields.
+	// Nullish has the keys of null, undefined, empty arrays and missing fields.
 	Nothing = Range{From: []byte{classMissing}, To: []byte{classNull + 1}}
-	// Something are the keys of all other values.
+	// NonNull has the keys above those.
 	Something = Range{From: []byte{classNull + 1}, To: []byte{highest}}
-	// Null is Nothing without undefined and empty arrays.
+	// Null is Nullish without undefined and empty arrays.
 	Null = Range{From: []byte{classNull}, To: []byte{classNull + 1}}
 )
 
-// Compared is where the keys lie of the values that a comparison holds for. ok is false
-// if the keys do not tell: an array is not found by its key, for its elements have the
-// keys.
+// Compared returns the key range of the values for which a comparison holds. ok is false if no range expresses it, as
+// for an array, which is indexed by its elements.
 func Compared(op Op, v doc.Raw) (r Range, ok bool) {
 	switch v.Kind() {
 	case doc.KindNull:
@@ -73,7 +72,7 @@ func Compared(op Op, v doc.Raw) (r Range, ok bool) {
 	return comparedIn(op, key, class), op >= Equal && op <= GreaterOrEqual
 }
 
-// comparedIn are the keys of a class for which a comparison with a key holds.
+// comparedIn returns the keys of a class for which a comparison with a key holds.
 func comparedIn(op Op, key []byte, class Range) Range {
 	switch op {
 	case Less:
@@ -88,13 +87,13 @@ func comparedIn(op Op, key []byte, class Range) Range {
 	return PointOf(key)
 }
 
-// leastNumber is behind the key of NaN.
+// leastNumber is the first key after that of NaN.
 var leastNumber = After(doc.AppendOrderedKey(nil, doc.AppendFloat(nil, math.NaN())))
 
-// PointOf is the range of one key.
+// PointOf returns the range of one key.
 func PointOf(key []byte) Range { return Range{From: key, To: After(key), Point: true} }
 
-// After is the smallest key that is larger than every key with this prefix.
+// After returns the smallest key that is larger than every key with this prefix.
 func After(prefix []byte) []byte {
 	n := len(prefix)
 	for n > 0 && prefix[n-1] == 0xff {
@@ -102,27 +101,27 @@ func After(prefix []byte) []byte {
 	}
 	out := bytes.Clone(prefix[:n])
 	if n == 0 {
-		return []byte{highest, highest} // no key begins so
+		return []byte{highest, highest} // no key has this prefix
 	}
 	out[n-1]++
 	return out
 }
 
-// Has says whether a key lies in the range.
+// Has reports whether a key lies in the range.
 func (r *Range) Has(key []byte) bool {
 	return bytes.Compare(key, r.From) >= 0 && bytes.Compare(key, r.To) < 0
 }
 
-// Empty says that no key lies in the range.
+// Empty reports whether no key lies in the range.
 func (r *Range) Empty() bool { return bytes.Compare(r.From, r.To) >= 0 }
 
-// Within says whether all keys of the range lie in another one.
+// Within reports whether all keys of the range lie in another one.
 func (r *Range) Within(o *Range) bool {
 	return r.Empty() || bytes.Compare(r.From, o.From) >= 0 && bytes.Compare(r.To, o.To) <= 0
 }
 
-// Both are the keys that lie in two ranges. Where further fields follow, a part of a point's keys
-// may.
+// Intersect returns the intersection of two ranges. If further fields follow, that may be only a part of a point's
+// keys.
 func Both(a, b Range) Range {
 	if a.Point && a.Within(&b) {
 		return a

@@ -7,19 +7,18 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// An index with included fields stores a part of the document with each entry: its own fields and
-// the included ones, in the document's order and as the document has them. So whoever looks only
-// at these finds in the part what the document would tell. A hashed field is not stored, unless
-// it is included.
+// An index with included fields stores a part of the document with each entry: its own fields and the included ones,
+// in the document's order and encoding. A query that reads only these fields can use the part in place of the
+// document. A hashed field is stored only if it is included.
 
 const (
-	// MaxStoredBytes is how long the part is at most. Of a longer one nothing is stored.
+	// MaxStoredBytes is the maximum size of the part. If it is larger, the entries store nothing.
 	MaxStoredBytes = 4 << 10
-	// maxStoredOften bounds what a document with many entries stores in all of them together.
+	// maxStoredOften limits the total size of the parts in all entries of one document.
 	maxStoredOften = 64 << 10
 )
 
-// readStored finds out which fields the entries store.
+// readStored determines which fields the entries store.
 func (x *Index) readStored() error {
 	s := &x.spec
 	if len(s.Include) == 0 {
@@ -57,10 +56,10 @@ func (x *Index) readStored() error {
 	return nil
 }
 
-// Stores says whether entries store the field at a path.
+// Stores reports whether entries store the field at a path.
 func (x *Index) Stores(path string) bool { return x.stored.Has(path) }
 
-// storeOf finds what the document's entries store.
+// storeOf computes what the document's entries store.
 func (x *Index) storeOf(k *Keys, body doc.Raw) {
 	if x.stored == nil || len(k.list) == 0 {
 		return

@@ -12,9 +12,9 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// From Version3 on, an ordered index can have the fields _createdAt and _updatedAt. Their keys are those of dates
-// in milliseconds, as a filter sees them. A body may have its own fields of these names, so the keys are derived
-// from a copy that has the times behind timePrefix. No path of a definition begins with that.
+// From Version3 on, an ordered index can have the fields _createdAt and _updatedAt. Their keys are those of dates in
+// milliseconds, as a filter sees them. A body may have its own fields of these names, so the keys are derived from a
+// copy in which the names of the times begin with timePrefix. No path of a definition begins with that.
 const timePrefix = "\x00"
 
 // Times are the timestamps of a document's first version and of the indexed one.

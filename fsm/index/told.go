@@ -6,8 +6,8 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// told says that a value's key tells how the value is written: doc.DecodeOrderedKey gives
-// the same bytes. Values of rare kinds are taken not to be told.
+// roundTrips reports whether a value's key preserves its encoding, so that doc.DecodeOrderedKey returns the same
+// bytes. It conservatively returns false for rare kinds.
 func told(v doc.Raw) bool {
 	var space [24]byte
 	switch v.Kind() {

@@ -18,14 +18,14 @@ const (
 	// partial filter as a query does, has the current collation keys, and accepts more
 	// definitions.
 	Version2 = 2
-	// Version3 is only of search and vector indexes and of those with times, and needs cluster level 5. It has
-	// decimals and long vowels, and takes an empty vector for a missing one.
+	// Version3 applies only to search and vector indexes and to indexes with times, and needs cluster level 5. It has
+	// decimals and long vowels, and treats an empty vector as missing.
 	Version3 = 3
 	// Version is the latest one of all other indexes.
 	Version = Version2
 )
 
-// Latest is the latest version of an index's kind.
+// Latest returns the latest version for an index's kind.
 func Latest(spec *api.IndexSpec) uint32 {
 	if spec.IsSearch() || HasTimes(spec) {
 		return Version3
@@ -33,8 +33,8 @@ func Latest(spec *api.IndexSpec) uint32 {
 	return Version
 }
 
-// limits are how many fields a definition of a version has at most, and how many bytes its
-// filter, collation and projection have each.
+// limits returns the maximum number of fields of a definition of a version, and the maximum size of each of its
+// filter, collation and projection.
 func limits(version uint32) (fields, bytes int) {
 	if version < Version2 {
 		return api.MaxIndexFields, api.MaxPartialBytes
@@ -66,8 +66,8 @@ func (x *Index) checkField(path string) error {
 	return nil
 }
 
-// BodyPath is a path as a document's body has it. Definitions and queries write a document's own
-// _version, _createdAt and _updatedAt with a leading "$", because the plain names are metadata.
+// BodyPath returns a path as a document's body stores it. Definitions and queries write a document's own _version,
+// _createdAt and _updatedAt with a leading "$", because the plain names are metadata.
 func BodyPath(path string) string {
 	first, _, _ := strings.Cut(path, ".")
 	if name, escaped := strings.CutPrefix(first, "$"); escaped && isMetadata(name) {
@@ -88,8 +88,8 @@ func isMetadata(name string) bool {
 	return name == doc.FieldVersion || name == doc.FieldCreatedAt || name == doc.FieldUpdatedAt
 }
 
-// Outdated says what an index of an older version does wrong, which a rebuild corrects. It is empty
-// if a rebuild would change nothing that users notice.
+// Outdated describes the defect of an index of an older version that a rebuild corrects. It is empty if a rebuild
+// would change nothing that users notice.
 func Outdated(spec *api.IndexSpec) string {
 	x, err := New(spec)
 	if err != nil || !x.version1() {

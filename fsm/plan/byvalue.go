@@ -9,28 +9,28 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// These plans are the gateway's, for the entries that unique and global indexes place by value. It knows nothing
-// of the documents, so any field may have arrays.
+// The gateway makes these plans, for the entries of unique and global indexes, which are partitioned by value. It
+// does not know the index's traits, so it assumes that any field may have arrays.
 
-// Value is a value of a global index's first field that documents must have to match a filter.
+// Value is one of the values that a matching document may have in the first field of a global index.
 type Value struct {
 	First []byte       // its key
-	Rest  *index.Range // where the keys of the other fields lie; nil: anywhere
+	Rest  *index.Range // bounds of the other fields' keys; nil: none
 }
 
-// Lookup is where a global index has the entries of all documents that match a filter.
+// Lookup is a plan for a global index. Its ranges contain the entries of all matching documents.
 type Lookup struct {
 	Values []Value
-	// Ordered: each value has its entries in the order of the sort, or with Reverse in the opposite one.
+	// Ordered is set if the entries of each value are in sort order or, with Reverse, in the opposite order.
 	Ordered, Reverse bool
-	// Decided: each entry in the range is of another document, and that matches.
+	// Decided is set if every entry in the range belongs to a different document, and that document matches.
 	Decided bool
 
 	rest Plan // of the other fields, if Ordered
 }
 
-// comparisons returns what a filter asks, without lists that are longer than most. whole is false if it asks
-// more. ok is false if the index does not compare strings as the filter does.
+// comparisons returns the predicates of a filter, without negations and without lists longer than limit. whole is
+// false if the filter has further conditions. ok is false if the index's collation differs from the filter's.
 func comparisons(f *query.Filter, x *index.Index, most int) (all []query.Ask, whole, ok bool) {
 	ask, whole, same := asks(f, []Index{{Index: x}})
 	if len(same) == 0 || same[0].otherOrder {
@@ -38,11 +38,12 @@ func comparisons(f *query.Filter, x *index.Index, most int) (all []query.Ask, wh
 	}
 	whole = !dropLongLists(&ask, most) && whole
 	all = conjunction(nil, &ask)
-	positive := slices.DeleteFunc(slices.Clone(all), isNegation) // which would split the ranges
+	positive := slices.DeleteFunc(slices.Clone(all), isNegation) // a negation would split the ranges
 	return positive, whole && len(positive) == len(all), true
 }
 
-// points returns the keys that the comparisons demand in all fields of an index, at most so many, or nil.
+// points returns the keys that result if the predicates fix every field of an index. It returns nil if they do not,
+// or if there are more than limit keys.
 func points(x *index.Index, all []query.Ask, most int) (keys [][]byte) {
 	w, ok := walk(&Index{Index: x, Traits: index.Many}, all)
 	if !ok || w.Fixed < len(x.Spec().Fields) || len(w.Keys) > most {
@@ -57,8 +58,8 @@ func points(x *index.Index, all []query.Ask, most int) (keys [][]byte) {
 	return keys
 }
 
-// UniqueKeys returns the keys of a unique index of which each document that matches a filter holds one. It
-// returns nil if there are more than most, or if the filter does not name them.
+// UniqueKeys returns keys of a unique index such that every matching document has one of them. It returns nil if the
+// filter does not fix the keys, or if there are more than limit.
 func UniqueKeys(f *query.Filter, x *index.Index, most int) [][]byte {
 	all, _, ok := comparisons(f, x, most)
 	if !ok || !x.HoldsAllMatches() {
@@ -71,8 +72,8 @@ func UniqueKeys(f *query.Filter, x *index.Index, most int) [][]byte {
 	return keys
 }
 
-// ByValue plans for a global index that has an entry for each key of a document. It returns nil if the filter does
-// not name up to most values of the first field, or if the index may lack some of the documents.
+// ByValue plans a lookup in a global index that has an entry for each key of a document. It returns nil unless the
+// filter fixes the first field to at most limit values and the index has every matching document.
 func ByValue(f *query.Filter, x *index.Index, most int) *Lookup {
 	all, _, ok := comparisons(f, x, most)
 	if !ok {
@@ -102,8 +103,8 @@ func ByValue(f *query.Filter, x *index.Index, most int) *Lookup {
 	return l
 }
 
-// ByScalars is ByValue for an index that keeps apart the documents with arrays in its other fields. The plan
-// applies to the remaining ones, whose entries have the first keptBytes of those fields' keys.
+// ByScalars is ByValue for an index that stores the documents with arrays in its other fields separately. The plan
+// applies to the remaining documents, whose entries have the first keptBytes of those fields' keys.
 func ByScalars(f *query.Filter, sort *query.Sort, x *index.Index, most, keptBytes int) *Lookup {
 	all, whole, ok := comparisons(f, x, most)
 	if !ok {
@@ -139,7 +140,8 @@ func ByScalars(f *query.Filter, sort *query.Sort, x *index.Index, most, keptByte
 	return l
 }
 
-// isDecided reports whether the comparisons are one equality of the first field, and so many that the keys tell.
+// isDecided reports whether the predicates are one equality on the first field and exactPredicates others, which the
+// bounds express exactly.
 func isDecided(all []query.Ask, first string, told int) bool {
 	isIndirect := func(a query.Ask) bool {
 		return a.Element != nil || slices.ContainsFunc(strings.Split(a.Path, "."), isPosition)
@@ -148,8 +150,8 @@ func isDecided(all []query.Ask, first string, told int) bool {
 	return hasFirst && len(all) == told+1 && !slices.ContainsFunc(all, isIndirect)
 }
 
-// Precedes reports whether a sort key of an ordered lookup is before those of an entry and of all that are read
-// after it. rest is the beginning of that entry's keys of the other fields.
+// Precedes reports whether, in an ordered lookup, a sort key comes before that of an entry and of all entries read
+// after it. rest is a prefix of that entry's keys of the other fields.
 func (l *Lookup) Precedes(sortKey, rest []byte) bool {
 	prefix := l.rest.Walks[0].prefix
 	key := slices.Concat(prefix, l.rest.EntryPart(sortKey))

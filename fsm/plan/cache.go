@@ -5,17 +5,18 @@ import (
 	"sync"
 )
 
-// Cache remembers by the shape of a query (query.Shape) which indexes served it best. The next
-// query of this shape is planned with these alone, or with none. Its values still count, by the
-// statistics of all indexes: a plan that would cost much more than the first one, or much more
-// than planning, is looked for anew among all indexes.
-// It also keeps what executions have shown about costs; see Choice.
-// A Cache is safe for concurrent use.
+// Cache is the plan cache. For each query shape (query.Shape), it records the indexes of the best plan. The next
+// query of that shape is planned with only those indexes, or with none.
+//
+// The query's values still affect the estimate, through the statistics of all indexes. If the plan would cost much
+// more than the cached one, or much more than planning does, the query is planned again with all indexes.
+//
+// The cache also holds the feedback from executions; see Choice. It is safe for concurrent use.
 type Cache struct {
 	lessons lessons
 
 	mu      sync.Mutex
-	known   map[uint64]remembered // guarded by mu; by a hash of the shape and of the indexes there are
+	known   map[uint64]remembered // guarded by mu; by a hash of the shape and of the available indexes
 	hits    uint64                // guarded by mu
 	misses  uint64                // guarded by mu
 	givenUp uint64                // guarded by mu
@@ -28,30 +29,30 @@ type remembered struct {
 }
 
 const (
-	// maxRemembered is how many shapes a cache has. When it is full it begins anew.
+	// maxCachedPlans limits the shapes in a cache. A full cache is emptied.
 	maxRemembered = 1000
-	// maxFilter is how many bytes a filter has at most that is planned from the cache. A longer one
-	// must not be planned twice.
+	// maxFilter is the size in bytes of the largest filter that is planned from the cache. A larger one is too
+	// expensive to plan twice.
 	maxFilter = 4096
-	// dearer is how many times the remembered cost a plan may have.
+	// maxCostRatio limits a plan's cost, as a multiple of the cached cost.
 	dearer = 4
-	// worthPlanning is what a plan costs, in microseconds, that is looked for among all indexes
-	// every time. That takes some tens of them.
+	// alwaysPlanMicros is the cost above which a query is always planned with all indexes. Planning takes some tens
+	// of microseconds.
 	worthPlanning = 1000
-	// farMore is how many times as many rows as it promised a plan may read, and farRows more.
+	// A plan is evicted if it reads more than overrunFactor times its estimated rows, plus overrunRows.
 	farMore = 10
 	farRows = 1000
 )
 
-// CacheStats count what a cache did.
+// CacheStats are the counters of a Cache.
 type CacheStats struct {
 	Hits, Misses uint64
-	GivenUp      uint64 // plans that read far more than they had promised
+	GivenUp      uint64 // plans that read far more than estimated
 	Trials       uint64
 	Promotions   uint64 // plans that have won their trials
 }
 
-// Choose is the function of this name, for a query whose shape has this hash.
+// Choose is like the function Choose, but uses the cache. shape is the hash of the query's shape.
 func (c *Cache) Choose(shape uint64, q Question, indexes []Index) Plan {
 	c.mu.Lock()
 	known, ok := c.known[shape]
@@ -65,7 +66,8 @@ func (c *Cache) Choose(shape uint64, q Question, indexes []Index) Plan {
 		}
 	}
 	p := Choose(q, indexes)
-	now := remembered{collection: q.Collection, indexes: []uint32{}, micros: p.Cost.Micros} // none is not nil, which would mean all
+	// indexes must not be nil, which would mean all indexes.
+	now := remembered{collection: q.Collection, indexes: []uint32{}, micros: p.Cost.Micros}
 	for i := range p.Walks {
 		now.indexes = append(now.indexes, p.Walks[i].Index.Number)
 	}
@@ -79,8 +81,8 @@ func (c *Cache) Choose(shape uint64, q Question, indexes []Index) Plan {
 	return p
 }
 
-// Ran tells what a plan of this shape has read. One that read far more than it promised is
-// forgotten, and true is answered.
+// RecordExecution compares what a plan has read with its estimate. If it read far more, RecordExecution evicts the
+// plan and returns true.
 func (c *Cache) Ran(shape uint64, p *Plan, entries, documents uint64) (givenUp bool) {
 	if float64(entries+documents) <= farMore*(p.Cost.Keys+p.Cost.Docs)+farRows {
 		return false
@@ -89,7 +91,7 @@ func (c *Cache) Ran(shape uint64, p *Plan, entries, documents uint64) (givenUp b
 	return true
 }
 
-// GiveUp forgets the plan of a shape: it was given up.
+// Evict removes the plan of a shape, and counts it as abandoned.
 func (c *Cache) GiveUp(shape uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,8 +99,8 @@ func (c *Cache) GiveUp(shape uint64) {
 	c.givenUp++
 }
 
-// Forget has everything planned anew: statistics have changed. Lessons stay, because they are of the
-// documents, and correct themselves.
+// Invalidate removes all cached plans, after statistics have changed. Feedback stays, because it describes the
+// documents and corrects itself.
 func (c *Cache) Forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -124,14 +126,14 @@ func (c *Cache) Entries(collection uint32) (all []Entry) {
 	return all
 }
 
-// Clear removes the cached plans of a collection. Lessons stay, as after Forget.
+// Clear removes the cached plans of a collection. Feedback stays, as with Invalidate.
 func (c *Cache) Clear(collection uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.known, func(_ uint64, known remembered) bool { return known.collection == collection })
 }
 
-// Stats says what the cache did.
+// Stats returns the cache's counters.
 func (c *Cache) Stats() CacheStats {
 	c.mu.Lock()
 	defer c.mu.Unlock()

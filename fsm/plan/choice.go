@@ -10,14 +10,26 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// Choice applies what a Cache has learned to one execution, and learns from it. All costs are those of
-// one shard group. Its methods are called in this order, and each may be left out:
+// Choice applies the feedback in a Cache to one execution, and records that execution as new feedback.
 //
-//	Plan           the cheapest plan by corrected costs
-//	Probe, Probed  a plan to run first, with a limit
-//	Ran            what the plan has cost
-//	Rival, Tried   a plan to run afterwards, with a limit, only to compare the costs
+// The problem: estimates assume independent predicates and evenly spread matches. Where that is wrong, the static
+// plan (the one with the lowest estimate) is wasteful in every execution, and new statistics do not correct it. So
+// the planner measures the chosen plan, occasionally runs a challenger with a cost limit, and promotes a challenger
+// that wins several trials in a row. Policy has the thresholds.
+//
+// After Begin, the executor calls the methods in this order, and may omit any step:
+//
+//	Plan               the cheapest plan by corrected costs
+//	Probe, Probed      a plan to run first, with a cost limit
+//	RecordExecution    the actual cost of the chosen plan
+//	Challenger, Tried  a plan to run afterwards, with a cost limit, only to compare the costs
 //	Explain
+//
+// Invariants:
+//   - Plan replaces the static plan only with one that has won its trials.
+//   - A query takes no feedback if the plan could change its outcome: its filter may fail (mayFail), or its result
+//     depends on the order of the documents (dependsOnOrder).
+//   - All costs are those of one shard group, and come from counts of rows, never from a clock.
 type Choice struct {
 	lessons *lessons
 	key     lessonKey
@@ -26,7 +38,7 @@ type Choice struct {
 
 	lesson *lesson // nil: these queries have not been wasteful
 	chosen candidate
-	other  *candidate // the probe or the rival
+	other  *candidate // the probe or the challenger
 	cost   Cost       // of the execution
 
 	// Computed on first use.
@@ -40,7 +52,7 @@ type candidate struct {
 	id planID
 }
 
-// planID identifies a plan among those of a shape, whatever the values are. It is 0 for a collection scan.
+// planID identifies a plan among those of a shape, regardless of the query's values. It is 0 for a collection scan.
 type planID uint64
 
 func (p *Plan) identify() (id planID) {
@@ -65,8 +77,8 @@ func (p *Plan) identify() (id planID) {
 	return id
 }
 
-// Begin prepares a Choice for a query whose static plan, the one with the lowest estimate, is given. shape
-// is a hash of the query's shape and of the usable indexes. It reports whether the query may learn.
+// Begin prepares the Choice for a query, given its static plan. shape is a hash of the query's shape and of the
+// usable indexes. Begin reports whether the query may use feedback.
 func (c *Choice) Begin(cache *Cache, shape uint64, q *Question, indexes []Index, static *Plan) bool {
 	if Learning.Frequent == 0 || static.IDs > 0 || len(indexes) == 0 {
 		return false
@@ -78,18 +90,19 @@ func (c *Choice) Begin(cache *Cache, shape uint64, q *Question, indexes []Index,
 	return c.lesson == nil || c.admit()
 }
 
-// admit completes Begin, and reports whether the query may have a lesson. Most queries never get here.
+// admit completes Begin, and reports whether the query may have feedback. Most queries never get here.
 func (c *Choice) admit() bool {
 	c.chosen.id = c.chosen.identify()
 	filter := c.q.Filter.Raw()
 	return len(filter) <= maxFilter && !mayFail(filter) && !c.q.dependsOnOrder(&c.chosen.Plan)
 }
 
-// HasLesson reports whether queries like this one have been wasteful. If not, only a costly one needs to call Ran.
+// HasFeedback reports whether queries like this one have been wasteful. If not, only a costly execution needs to call
+// RecordExecution.
 func (c *Choice) HasLesson() bool { return c.lesson != nil }
 
-// mayFail reports whether a filter may have an operator whose evaluation can be an error. The plan
-// decides which documents it meets.
+// mayFail reports whether a filter may have an operator whose evaluation can fail. Whether it does depends on which
+// documents the plan examines.
 func mayFail(filter []byte) bool {
 	return bytes.Contains(filter, []byte("$expr")) || bytes.Contains(filter, []byte("$jsonSchema"))
 }
@@ -130,7 +143,7 @@ func (c *Choice) find(id planID) *candidate {
 	return nil
 }
 
-// consult runs fn under the lock if there is a lesson, and returns its result. fn must not compute plans.
+// consult runs fn under the lock if there is feedback, and returns its result. fn must not compute plans.
 func (c *Choice) consult(fn func(l *lesson) bool) bool {
 	if c.lesson == nil {
 		return false
@@ -160,8 +173,8 @@ func (c *Choice) Plan() *Plan {
 	return &c.chosen.Plan
 }
 
-// Follow is Plan for a shard group that repeats its part of another execution. It returns that one's
-// plan, or nil if nothing was learned.
+// Follow is Plan for a shard group that repeats its part of another execution. It returns that execution's plan, or
+// nil if feedback did not affect it.
 func (c *Choice) Follow(other *Choice) *Plan {
 	c.lessons, c.lesson, c.chosen.id = other.lessons, other.lesson, c.chosen.identify()
 	if !c.consult(func(l *lesson) bool { return l.proven || l.credit > 0 }) {
@@ -202,8 +215,8 @@ func (c *Choice) Probed(finished bool) {
 	c.chosen, c.lesson.credit = *c.other, min(c.lesson.credit+probeSaving, maxCredit)
 }
 
-// Ran records the cost of the chosen plan, and reports whether a trial is due. The execution has returned
-// or aggregated so many results, and groups shard groups have taken part.
+// RecordExecution records the cost of the chosen plan, and reports whether a trial is due. results is the number of
+// documents that the execution returned or aggregated, and groups the number of shard groups that took part.
 func (c *Choice) Ran(cost Cost, results, groups float64) (trial bool) {
 	wasteful := cost.Micros > Learning.Waste*(searchCost+results*(entryCost+lookupCost+matchCost))
 	costly := cost.Micros*groups >= Learning.Costly
@@ -229,8 +242,8 @@ func (c *Choice) Ran(cost Cost, results, groups float64) (trial bool) {
 	return true
 }
 
-// Rival returns the runner-up and the cost at which its trial is lost, or nil if no plan is due and can win.
-// stopsEarly says that there may be more matches than the query wants.
+// Challenger returns the plan for a trial, and the cost at which it loses. It returns nil if no plan is due and can
+// win. stopsEarly is set if there may be more matches than the query needs.
 func (c *Choice) Rival(stopsEarly bool) (p *Plan, limit float64) {
 	plans, limit := c.plans(), Learning.Margin*c.cost.Micros
 	c.lessons.mu.Lock()
@@ -254,7 +267,7 @@ func (c *Choice) Rival(stopsEarly bool) (p *Plan, limit float64) {
 	return &c.other.Plan, limit
 }
 
-// least is what a plan costs even if its conditions are correlated in its favor.
+// minCost returns what a plan costs even if its predicates are correlated in its favor.
 func (r *reckoning) least(p *Plan, stopsEarly bool) (micros float64) {
 	if len(p.Walks) == 0 {
 		if byID, _ := SortsByID(r.Sort); stopsEarly && r.First > 0 && (r.Sort == nil || byID) {
@@ -280,7 +293,7 @@ func SortsByID(s *query.Sort) (ok, reverse bool) {
 	return ok && by[0].Path == doc.FieldID, ok && by[0].Down
 }
 
-// Tried records the result of the rival's trial. cost counts only if it has won.
+// Tried records the result of the challenger's trial. cost is used only if it has won.
 func (c *Choice) Tried(cost Cost, won bool) {
 	c.lessons.mu.Lock()
 	defer c.lessons.mu.Unlock()
@@ -291,8 +304,9 @@ func (c *Choice) Tried(cost Cost, won bool) {
 	}
 }
 
-// Explain gives the executed plan its corrected estimates, and says of the rejected ones what was learned.
-// Only those texts have figures, because a user who may read a part of the collection gets none of them.
+// Explain gives the executed plan its corrected estimates, and adds the feedback on the rejected plans to their
+// reasons. Only those texts have figures, because a user who may read only part of the collection does not receive
+// them.
 func (c *Choice) Explain(p *Plan) {
 	if !c.consult(func(l *lesson) bool { return l.wasteful >= Learning.Frequent }) {
 		return
@@ -316,7 +330,7 @@ func (c *Choice) Explain(p *Plan) {
 	p.Cost, p.Others = r.best.Cost, r.lost()
 }
 
-// why says what is known of a plan that lost to one with this cost; empty: only its estimate.
+// why describes the feedback on a plan that lost to one with the cost best. It is empty if there is only an estimate.
 func (l *lesson) why(p *candidate, best float64) (text string) {
 	r, cost := l.known(p.id), l.cost(p)
 	switch {

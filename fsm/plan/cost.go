@@ -1,40 +1,39 @@
 package plan
 
-// Plans are compared by the time of a node's CPU that they take, in microseconds. These are
-// the figures of BenchmarkPlanCosts (package fsm): documents of 1 KiB, blocks in the cache.
-// What counts is their ratio: a look-up costs as much as
-// six steps of a scan.
+// The cost model. Plans are compared by the CPU time that they take on a node, in microseconds. The figures come from
+// BenchmarkPlanCosts (package fsm), with documents of 1 KiB and all blocks cached. Only their ratios matter: a lookup
+// costs as much as six steps of a collection scan.
 const (
-	searchCost = 15   // find the first entry of a range of keys
-	entryCost  = 0.5  // go on to the next entry
-	backCost   = 4    // go on to the one before
-	lookupCost = 15   // find a document by its ID
-	nextCost   = 2    // go on to the next document, in order of IDs
-	matchCost  = 0.5  // look at a document: apply the filter, make its place in the order
+	searchCost = 15   // seek to the first entry of a key range
+	entryCost  = 0.5  // step to the next entry
+	backCost   = 4    // step to the previous entry
+	lookupCost = 15   // fetch a document by its ID
+	nextCost   = 2    // step to the next document, in ID order
+	matchCost  = 0.5  // examine a document: apply the filter and compute its sort key
 	testCost   = 0.05 // one test of a filter that has more than ten
 	rangeCost  = 1    // compute the range of a value of a list
 	branchCost = 2    // plan a branch of an $or
-	namedCost  = 1000 // find a document by its ID without its partition
-	decodeCost = 1    // make a document of an entry's key
-	sortCost   = 0.5  // keep one that matches among the first ones
+	namedCost  = 1000 // fetch a document by its ID without knowing its partition
+	decodeCost = 1    // build a document from an entry's key
+	sortCost   = 0.5  // insert a match into the top-k
 )
 
-// SeekEntries is how many entries can be read in the time of a seek.
+// SeekEntries is the number of entries that can be read in the time of a seek.
 const SeekEntries = searchCost / entryCost
 
-// fewDocuments: a group that has fewer is planned for as if it had so many. So a new
-// collection's plans are those that it keeps when it grows; the difference is below 3 ms.
+// fewDocuments is the smallest size that the planner assumes for a collection in a shard group. A new collection thus
+// gets the plans that it keeps as it grows, at a cost of less than 3 ms.
 const fewDocuments = 1000
 
-// Cost is what a plan is expected to read and to take.
+// Cost is the estimated work of a plan.
 type Cost struct {
-	Keys   float64 // entries
-	Docs   float64 // documents that are looked at
+	Keys   float64 // index entries read
+	Docs   float64 // documents examined
 	Found  float64 // documents that match
-	Micros float64 // of a node's CPU
+	Micros float64 // CPU time
 }
 
-// reach is how many of some candidates are looked at until enough of them match.
+// examined estimates how many of the candidates are examined before the limit is reached.
 func (r *reckoning) reach(candidates float64, firstWillDo bool) float64 {
 	if !firstWillDo || r.First == 0 || float64(r.First) >= r.match {
 		return candidates
@@ -42,7 +41,7 @@ func (r *reckoning) reach(candidates float64, firstWillDo bool) float64 {
 	return candidates * float64(r.First) / r.match
 }
 
-// price is the model: what a plan reads, times the constants above.
+// estimateCost applies the cost model: the rows that a plan reads, times the constants above.
 func (r *reckoning) price(p *Plan) (c Cost) {
 	c.Found = r.match
 	if len(p.Walks) == 0 {
@@ -78,7 +77,7 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 			step = backCost
 		}
 		switch {
-		case p.Decided && r.Count: // entries are counted
+		case p.Decided && r.Count: // only entries are counted
 		case p.Cover != nil && p.Cover.stored:
 			c.Micros = candidates * r.filter
 		case p.Cover != nil:
@@ -97,7 +96,7 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 	return c
 }
 
-// Spent is what a plan has taken so far, by the same model.
+// Spent returns the cost of what a plan has read so far, by the same model.
 func (p *Plan) Spent(entries, documents uint64) float64 {
 	if len(p.Walks) == 0 && p.IDs == 0 {
 		return float64(documents) * (nextCost + matchCost)
@@ -105,8 +104,8 @@ func (p *Plan) Spent(entries, documents uint64) float64 {
 	return searchCost + float64(entries)*entryCost + float64(documents)*(lookupCost+matchCost)
 }
 
-// Work is Spent with the steps in which plans for one query differ: seeks in so many shard groups, reverse
-// scans, and documents that are built from entries.
+// Work is like Spent, but includes the steps in which the plans of one query differ: seeks in each of the shard
+// groups, reverse scans, and documents that are built from entries.
 func (p *Plan) Work(r *Ran, groups uint64) float64 {
 	if len(p.Walks) == 0 {
 		return p.Spent(0, r.Docs)

@@ -12,18 +12,18 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// Cover makes documents of an index's entries, with the fields that a query looks at. So the
-// query runs over entries as it runs over documents. An index with included fields stores these
-// documents; of another one the keys are taken apart.
+// Cover serves an index-only (covered) plan. It builds documents from index entries, with the fields that the query
+// reads, so the same operators run over entries and over documents. An index with included fields stores these
+// documents. For any other index, Cover decodes the keys.
 type Cover struct {
 	index  *Index
 	stored bool      // the entries store all that the query reads
-	named  bool      // it reads documents' IDs
+	named  bool      // the query reads document IDs
 	showID bool      // its result may contain them
 	testID bool      // its filter may read them
-	fields []covered // in order of their names
-	shown  []int     // the index's fields whose values are shown
-	untold float64   // how many of all entries do not tell them, about
+	fields []covered // sorted by name
+	shown  []int     // the index fields whose values are returned
+	untold float64   // estimated fraction of the entries that do not determine those values
 }
 
 type covered struct {
@@ -31,8 +31,9 @@ type covered struct {
 	names []string
 }
 
-// cover says how the entries answer the query; nil: they do not. Of several fields that are
-// shown a key would not tell in which order the document has them. That is of no matter to groups.
+// cover returns the Cover with which an index serves the query, or nil if the index does not cover it. A key does not
+// record the order of a document's fields, so at most one field may be returned. That order does not matter to a
+// $group.
 func (q *Question) cover(x *Index) *Cover {
 	if !q.Bare || q.Sort.Natural() != 0 || x.IsOrder() { // no entry has both fields and the position
 		return nil
@@ -106,17 +107,17 @@ func (q *Question) cover(x *Index) *Cover {
 	return c
 }
 
-// isID says that a path leads to a document's ID, which every entry has.
+// isID reports whether a path leads to a document's ID, which every entry has.
 func isID(path string) bool {
 	name, _, _ := strings.Cut(path, ".")
 	return name == doc.FieldID
 }
 
-// Named says that documents need their IDs, besides what Body tells.
+// NeedsID reports whether the documents need their IDs, in addition to what Body returns.
 func (c *Cover) Named() bool { return c.named }
 
-// Deciding is the length of the prefix of an entry's key from which Body makes the document. It is 0 if
-// the document comes from what the entry stores, or if the filter or the result may have its ID.
+// Deciding returns the length of the prefix of an entry's key from which Body builds the document. It is 0 if the
+// document comes from what the entry stores, or if the filter or the result may use its ID.
 func (c *Cover) Deciding(key []byte) int {
 	if c.stored || c.showID || c.testID {
 		return 0
@@ -128,8 +129,8 @@ func (c *Cover) Deciding(key []byte) int {
 	return len(c.index.Prefix(key, last+1))
 }
 
-// Serves reports whether Body can stand for the document with this ID. An ID does not tell how its value
-// is written, as 1 or 1.0, unless it is a string or an ObjectId.
+// Serves reports whether Body can replace the document with this ID. An ID does not preserve the encoding of its
+// value, such as 1 or 1.0, unless it is a string or an ObjectId.
 func (c *Cover) Serves(id string) bool {
 	if !c.showID || !doc.IsTypedID(id) {
 		return true
@@ -138,7 +139,8 @@ func (c *Cover) Serves(id string) bool {
 	return err == nil && v.Kind() == doc.KindObjectID
 }
 
-// CoverFilter returns a Cover of the plan's first index for the filter alone; nil: it needs documents.
+// CoverFilter returns a Cover of the plan's first index for the filter alone, or nil if the filter needs the
+// documents.
 func (p *Plan) CoverFilter(f *query.Filter) *Cover {
 	return (&Question{Filter: f, Bare: true}).cover(p.Walks[0].Index)
 }
@@ -163,8 +165,8 @@ func (p *Plan) AppendSortKey(dst, entry []byte) []byte {
 	return dst
 }
 
-// HasTies reports whether the entries of an ordered plan have only the beginning of the sort key: the insertion
-// order of its ties is in the documents.
+// HasTies reports whether the entries of an ordered plan have only a prefix of the sort key. The insertion order that
+// breaks its ties is in the documents.
 func (p *Plan) HasTies(s *query.Sort) bool {
 	return s.Natural() != 0 && len(p.Walks) > 0 && !p.Walks[0].Index.IsOrder()
 }
@@ -178,7 +180,7 @@ func (p *Plan) EntryPart(key []byte) []byte {
 	return key[:n]
 }
 
-// flipOf is what the bytes of a key are XORed with.
+// flipOf returns the mask with which the bytes of a key are XORed.
 func flipOf(descending bool) byte {
 	if descending {
 		return 0xff
@@ -186,13 +188,13 @@ func flipOf(descending bool) byte {
 	return 0
 }
 
-// stored says whether the index's entries store all that the query reads; and named, whether it
-// reads documents' IDs.
+// stored reports whether the index's entries store all that the query reads (ok), and whether the query reads
+// document IDs (named).
 func (q *Question) stored(x *Index) (named, ok bool) {
 	if len(x.Spec().Include) == 0 {
 		return false, false
 	}
-	named = q.Fields != nil // which shows it
+	named = q.Fields != nil // a projection returns the ID
 	has := func(paths []string, ok bool) bool {
 		named = named || slices.ContainsFunc(paths, isID)
 		return ok && !slices.ContainsFunc(paths, func(path string) bool { return !x.Stores(path) })
@@ -202,16 +204,16 @@ func (q *Question) stored(x *Index) (named, ok bool) {
 	return named, ok
 }
 
-// field is the place of a path among the index's fields; -1: it is not there.
+// field returns the position of a path among the index's fields, or -1.
 func (x *Index) field(path string) int {
 	return slices.IndexFunc(x.Spec().Fields, func(f api.IndexField) bool { return f.Path == path })
 }
 
-// whole says that an index has one entry for each of its documents, with whole values.
+// hasExactKeys reports whether the index has one entry for each of its documents, with untruncated values.
 func (x *Index) whole() bool { return x.Traits&^index.Alike == 0 }
 
-// Body is the document that an entry tells of, by its key and what it stores. ok is false if it
-// does not tell all: the document itself has to be looked at.
+// Body builds a document from an entry's key and stored fields. ok is false if the entry does not determine it, and
+// the caller must fetch the document.
 func (c *Cover) Body(key []byte, stored doc.Raw) (body doc.Raw, ok bool) {
 	if c.stored {
 		return stored, len(stored) > 0
@@ -244,7 +246,7 @@ func (c *Cover) Body(key []byte, stored doc.Raw) (body doc.Raw, ok bool) {
 	return appendCovered(nil, c.fields, values, 0), true
 }
 
-// appendCovered appends a map of the fields, whose names up to depth are the same.
+// appendCovered appends an object of the fields, whose first depth names are equal.
 func appendCovered(dst doc.Raw, fields []covered, values []doc.Raw, depth int) doc.Raw {
 	n := 0
 	for i := range fields {

@@ -13,14 +13,15 @@ import (
 func init() { kinds[index.Sphere], kinds[index.Plane] = (*Index).byRegion, (*Index).byRegion }
 
 const (
-	// maxPrefixes is how many combinations of values may precede the cells. Each repeats the seeks of a region.
+	// maxPrefixes limits the combinations of values that precede the cells. Each repeats the seeks of a region.
 	maxPrefixes = 100
-	// maxRegionShare is the largest share of the documents that a region is expected to have. Cells have no
-	// statistics, so the index gets the benefit of the doubt; a scan that finds too much is abandoned.
+	// maxRegionShare caps the selectivity of a region. Cells have no statistics, so the estimate favors the index; a
+	// scan that finds too much is abandoned.
 	maxRegionShare = 0.1
 )
 
-// byRegion is walk for a geospatial index: the cells of a region, after the values of the fields before it.
+// byRegion is planScan for a geospatial index. The bounds are the cells of a region, after the values of the
+// preceding fields.
 func (x *Index) byRegion(all []query.Ask) (w Walk, ok bool) {
 	g := x.Derived().(*index.Geo)
 	for _, a := range all {
@@ -56,8 +57,8 @@ func (x *Index) byRegion(all []query.Ask) (w Walk, ok bool) {
 	return w, ok
 }
 
-// spans are the first and last numbers of the cells that overlap some cells: those inside them and, if the index
-// has lines or polygons, those around them.
+// spans returns the ranges of cell numbers that overlap the given cells: their descendants and, if the index has
+// lines or polygons, their ancestors.
 func (x *Index) spans(cells []geo.Cell) (spans [][2]geo.Cell) {
 	for _, c := range cells {
 		if n := len(spans); n > 0 && spans[n-1][1]+2 == c.First() {
@@ -82,8 +83,8 @@ func (x *Index) spans(cells []geo.Cell) (spans [][2]geo.Cell) {
 	return spans
 }
 
-// prefixes are the keys of the values that the comparisons leave to the fields before a geospatial one.
-// It is nil unless they are a few single values.
+// prefixes returns the keys of the values to which the predicates fix the fields before a geospatial one. It returns
+// nil unless those fields are fixed to a few values.
 func (x *Index) prefixes(all []query.Ask, field int) [][]byte {
 	prefixes := [][]byte{{}}
 	for i := range field {
@@ -98,7 +99,7 @@ func (x *Index) prefixes(all []query.Ask, field int) [][]byte {
 			}
 		}
 		slices.SortFunc(next, slices.Compare)
-		prefixes = slices.CompactFunc(next, slices.Equal) // long values are cut
+		prefixes = slices.CompactFunc(next, slices.Equal) // long values are truncated
 	}
 	return prefixes
 }
@@ -112,7 +113,7 @@ func (x *Index) ordinaryBounds(all []query.Ask, field int) ranges {
 	return some
 }
 
-// comparisons are those of a filter that an index can use.
+// comparisons returns the predicates of a filter that the index can use.
 func (x *Index) comparisons(f *query.Filter) []query.Ask {
 	ask, _, same := asks(f, []Index{*x})
 	if len(same) == 0 {
@@ -122,8 +123,8 @@ func (x *Index) comparisons(f *query.Filter) []query.Ask {
 	return x.collatable(conjunction(nil, &ask))
 }
 
-// Around returns what a filter says about the keys around a geospatial field. A document that matches has a
-// key that begins with one of the prefixes, and that continues after the cell in one of the ranges. nil says nothing.
+// Around returns the bounds that a filter puts on the fields around a geospatial one. A matching document has a key
+// that begins with one of the prefixes, and continues after the cell in one of the ranges. nil means no bound.
 func (x *Index) Around(f *query.Filter, field int) (prefixes [][]byte, after []index.Range) {
 	if len(x.Spec().Fields) == 1 {
 		return [][]byte{{}}, nil

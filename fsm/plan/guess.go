@@ -9,7 +9,7 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// How many of all documents satisfy a comparison, where no statistics tell.
+// Default selectivities, for predicates on fields without statistics.
 const (
 	guessEqual  = 0.05
 	guessRange  = 0.3
@@ -33,8 +33,8 @@ func guess(a *query.Ask) float64 {
 	return guessOther
 }
 
-// fraction is how many of all documents satisfy something: from 0 to 1. Comparisons of
-// different fields are taken to have nothing to do with each other.
+// selectivity estimates the fraction of all documents that satisfy a predicate, from 0 to 1. It assumes that
+// predicates are independent.
 func (r *reckoning) fraction(a *query.Ask) float64 {
 	switch a.Kind {
 	case query.AskAll:
@@ -60,7 +60,7 @@ func (r *reckoning) fraction(a *query.Ask) float64 {
 		x := &r.stats[i]
 		field := x.field(a.Path)
 		if field < 0 || x.Stats == nil || x.Stats.entries == 0 || len(x.Spec().Partial) > 0 || x.Spec().Sparse && !demandsField(a) {
-			continue // it may lack documents that satisfy the comparison
+			continue // the index may lack documents that satisfy the predicate
 		}
 		share, ok := x.Stats.satisfying(field, a)
 		if !ok {
@@ -77,7 +77,7 @@ func (r *reckoning) fraction(a *query.Ask) float64 {
 	return guess(a)
 }
 
-// estimate completes a walk with what it is expected to read.
+// estimate returns the scan with its estimated number of entries.
 func (r *reckoning) estimate(w Walk, all []query.Ask) Walk {
 	w.Rows = r.rows(&w)
 	if w.Index.IsOrder() && len(all) > 0 { // as for a collection scan; see fewDocuments
@@ -94,8 +94,8 @@ func (r *reckoning) estimate(w Walk, all []query.Ask) Walk {
 // between indexes with equal estimates, as in a new collection.
 const sharedRows = 2
 
-// isShared reports whether a walk fixes no field, or only booleans. Unrelated documents are then likely to
-// enter its range, and a transaction that has read the range conflicts with those that write them.
+// isShared reports whether a scan fixes no field, or only booleans. Unrelated documents are then likely to enter its
+// range, and a transaction that has read the range conflicts with those that write them.
 func (w *Walk) isShared(all []query.Ask) bool {
 	for _, f := range w.Index.Spec().Fields[:w.Fixed] {
 		if !slices.ContainsFunc(all, func(a query.Ask) bool {
@@ -107,7 +107,7 @@ func (w *Walk) isShared(all []query.Ask) bool {
 	return true
 }
 
-// spread corrects the estimate of a walk with many ranges, and decides whether it is dense.
+// adjustForManyRanges corrects the estimate of a scan with many ranges, and decides whether it is dense.
 func (r *reckoning) spread(w *Walk) {
 	if len(w.Keys) < manyRanges {
 		return
@@ -124,7 +124,7 @@ func (r *reckoning) spread(w *Walk) {
 	}
 }
 
-// rows is how many entries a walk meets, about.
+// rows estimates the number of entries within a scan's bounds.
 func (r *reckoning) rows(w *Walk) float64 {
 	if w.share > 0 {
 		return r.docs * w.share
@@ -148,16 +148,17 @@ func (r *reckoning) rows(w *Walk) float64 {
 	return min(n, r.docs)
 }
 
-// isGuessed reports whether a walk narrows the query by an unknown amount.
+// isGuessed reports whether a scan has bounds whose selectivity is unknown.
 func (w Walk) isGuessed() bool { return w.Bound > 0 && w.share == 0 && w.Index.Stats == nil }
 
-// guessScale lets a guessed number of entries grow only with the cube root of the collection. An index scan
-// that finds too many entries is abandoned early. A scan that is wrongly expected to stop early reads everything.
+// guessScale makes an estimate without statistics grow only with the cube root of the collection's size. That favors
+// the safer error: an index scan that finds too many entries is abandoned early, but a collection scan that is
+// wrongly expected to stop early reads everything.
 func (r *reckoning) guessScale() float64 {
 	return min(1, math.Pow(fewDocuments/r.docs, 2.0/3))
 }
 
-// breakEven is the number of matches whose entries cost as much as a collection scan that stops at the first ones.
+// breakEven returns the number of matches whose entries cost as much as a collection scan that stops at the limit.
 func (r *reckoning) breakEven() uint64 {
 	return uint64(math.Sqrt(float64(r.First) * r.docs * (nextCost + r.filter) / entryCost))
 }

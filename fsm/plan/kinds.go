@@ -13,9 +13,8 @@ import (
 // Kind is a kind of index: the keys of a document, and the key ranges of a predicate.
 type Kind interface {
 	index.Kind
-	// Ranges returns ranges that contain a key of every document that satisfies all comparisons.
-	// They may contain more, because the filter is applied afterwards. ok is false if the index
-	// does not help.
+	// Ranges returns ranges that contain a key of every document that satisfies all predicates. They may contain
+	// more, because the filter is applied afterwards. ok is false if the index cannot serve the predicates.
 	Ranges(x *index.Index, all []query.Ask) (keys []index.Range, ok bool)
 }
 
@@ -38,15 +37,16 @@ func Register(name string, kind Kind) {
 	}
 }
 
-// asks is what the filter asks, and the indexes that can serve it. One with another collation serves only
-// comparisons without strings. If it is partial, it may lack documents that match.
+// extractPredicate returns the filter's predicate, whether it expresses the whole filter, and the indexes that can
+// serve it. An index with another collation serves only predicates without strings. If such an index is partial, it
+// may lack matching documents, and is dropped.
 func asks(f *query.Filter, indexes []Index) (ask query.Ask, whole bool, same []Index) {
 	order := f.Order()
 	same = make([]Index, 0, len(indexes))
 	for _, x := range indexes {
 		x.otherOrder = !x.Order().Serves(order) && !x.IsOrder()
 		if !x.Sorted() {
-			x.Stats = nil // they are about values, which these keys are not
+			x.Stats = nil // statistics describe values, and these keys are not values
 		}
 		if !x.otherOrder || x.Sorted() && !x.Partial() {
 			same = append(same, x)
@@ -65,7 +65,7 @@ func asks(f *query.Filter, indexes []Index) (ask query.Ask, whole bool, same []I
 
 func hasOtherOrder(x Index) bool { return x.otherOrder }
 
-// withoutText are the comparisons whose result does not depend on a collation.
+// withoutText returns the predicates whose result does not depend on a collation.
 func withoutText(all []query.Ask) []query.Ask {
 	out := slices.Clone(all)
 	for i := range out {
@@ -77,8 +77,8 @@ func withoutText(all []query.Ask) []query.Ask {
 	return out
 }
 
-// withoutPatterns takes out what a regular expression asks: it looks at strings as they are, and
-// an index with a collation has others.
+// withoutPatterns removes the predicates of regular expressions. They match the original strings, and an index with a
+// collation has collation keys instead.
 func withoutPatterns(a *query.Ask) {
 	if a.Kind == query.AskPrefix {
 		*a = query.Ask{}
@@ -88,8 +88,8 @@ func withoutPatterns(a *query.Ask) {
 	}
 }
 
-// collatable are the comparisons as the index's collation serves them. An index with outdated collation keys
-// finds equal strings, and its order of strings is not the query's.
+// collatable returns the predicates in the form in which the index's collation can serve them. An index with outdated
+// collation keys finds equal strings, but its order of strings is not the query's.
 func (x *Index) collatable(all []query.Ask) []query.Ask {
 	if x.otherOrder && !mutant.On(mutant.PlanOtherOrder) {
 		return withoutText(all)
@@ -116,8 +116,8 @@ func (x *Index) collatable(all []query.Ask) []query.Ask {
 	return out
 }
 
-// bounded are the keys that the comparisons leave to one of the index's fields, as bounds. A
-// hashed field has only keys of single values, and they tell nothing exactly.
+// bounded is bounds for the index field at a position. A hashed field can be bounded only to single values, and never
+// exactly.
 func (x *Index) bounded(all []query.Ask, field int) (some ranges, exact int) {
 	f := x.Spec().Fields[field]
 	some, exact = x.bounds(all, f.Path)
@@ -130,8 +130,8 @@ func (x *Index) bounded(all []query.Ask, field int) (some ranges, exact int) {
 	return some, 0
 }
 
-// byPath is walk for an index by all paths: it serves the comparisons of one of them. Documents
-// without the field have no key there, so null is not served.
+// byPath is planScan for a wildcard index. It uses the predicates on one path. A document without the field has no
+// key for it, so the index cannot serve null.
 func (x *Index) byPath(all []query.Ask) (w Walk, ok bool) {
 	var best ranges
 	path := ""
@@ -160,7 +160,8 @@ func (x *Index) byPath(all []query.Ask) (w Walk, ok bool) {
 	return w, true
 }
 
-// admitsMap reports whether a comparison can hold for an object: a wildcard index has its fields instead.
+// admitsMap reports whether a predicate can hold for an object. A wildcard index has keys for an object's fields, not
+// for the object.
 func admitsMap(a query.Ask) bool {
 	return a.Kind == query.AskNot || slices.ContainsFunc(a.In, func(v doc.Raw) bool {
 		name, _ := v.Text()

@@ -24,13 +24,13 @@ var Learning = Policy{Costly: 1000, Waste: 1.5, Frequent: 8, Spacing: 4, Retry: 
 const (
 	maxLessons = 1000
 	maxRivals  = 8             // plans of a query that may be tried
-	maxRecords = 2 * maxRivals // of a lesson, whose values have different plans
+	maxRecords = 2 * maxRivals // in one feedback, because different values have different plans
 	maxBackoff = 16            // times Policy.Retry
 
 	// The weights of the last execution in the recent and in the usual cost.
 	recentWeight = 1.0 / 4
 	usualWeight  = 1.0 / 64
-	// regression is how many times the usual cost the recent one must be for all plans to be tried again.
+	// regression is the ratio of the recent to the usual cost above which all plans are tried again.
 	regression = 2
 
 	// A probe is stopped at probeShare of the chosen plan's cost. Its credit is in units of that: a
@@ -41,34 +41,35 @@ const (
 	maxCredit   = 16
 )
 
-// lessonKey identifies the queries that learn together: those of one shape, with one set of usable
-// indexes, that are estimated to match about as many documents.
+// feedbackKey identifies the queries that share feedback: those with the same shape, the same usable indexes, and a
+// similar estimated number of matches.
 type lessonKey struct {
 	shape uint64
 	class uint8
 }
 
-// classOf is the class of an estimated number of matches. Each spans a factor of four.
+// classOf returns the class of an estimated number of matches. Each class spans a factor of four.
 func classOf(matches float64) uint8 { return uint8(math.Log2(1+matches) / 2) }
 
-// lesson is what the executions of a lessonKey have shown. It has only counts and hashes.
+// feedback holds the observed costs and the trial results of the queries with one feedbackKey. It has only counts and
+// hashes.
 type lesson struct {
 	records []record
 	proven  bool // a plan has been promoted
 
-	wasteful  uint64 // executions so far, which is the clock of the two next fields
+	wasteful  uint64 // wasteful executions so far; the clock of the next two fields
 	nextTrial uint64
 	nextReset uint64
 
 	recent, usual float64 // moving averages of the cost
 
-	// The probe is a plan that is much cheaper for some values and not for others, which statistics do not
-	// tell apart. It runs before the chosen plan, with a limit, as long as it has credit.
+	// The probe is a plan that is much cheaper for some values but not for others, which statistics do not
+	// distinguish. It runs before the chosen plan, with a cost limit, as long as it has credit.
 	probe  planID
 	credit int
 }
 
-// record is what a lesson knows of one plan.
+// record is the feedback on one plan.
 type record struct {
 	plan planID
 	// Moving averages of the same executions, for one shard group. observed.Micros is 0 before the first.
@@ -77,14 +78,14 @@ type record struct {
 	proven bool   // it has won its trials, and may replace the plan with the lowest estimate
 	wins   int    // trials in a row
 	losses int    // since it last won
-	due    uint64 // for the next trial, by lesson.wasteful
+	due    uint64 // the value of feedback.wasteful at which it may be tried again
 }
 
-// lessons is the learned state of a Cache. It has two generations, and drops the older one when the
-// newer one is full, so lessons that are in use stay.
+// feedbackTable holds the feedback of a Cache. It has two generations, and drops the older one when the newer one is
+// full, so feedback that is in use stays.
 type lessons struct {
 	mu                 sync.Mutex
-	newer, older       map[lessonKey]*lesson // guarded by mu, like all that they lead to
+	newer, older       map[lessonKey]*lesson // guarded by mu, like all that they point to
 	trials, promotions uint64                // guarded by mu
 }
 
@@ -129,7 +130,7 @@ func (l *lesson) indexOf(id planID) int {
 	return slices.IndexFunc(l.records, func(r record) bool { return r.plan == id })
 }
 
-// cost is a plan's estimate, corrected by its executions.
+// cost returns a plan's estimate, corrected by its executions.
 func (l *lesson) cost(p *candidate) Cost {
 	r := l.known(p.id)
 	if r.observed.Micros == 0 {
@@ -186,7 +187,7 @@ func (l *lesson) lose(id planID) {
 	r.wins, r.losses = 0, min(r.losses+1, maxBackoff)
 }
 
-// win records a won trial, and reports whether the rival is promoted. The next trial is due at once.
+// win records a won trial, and reports whether the challenger is promoted. The next trial is due at once.
 func (l *lesson) win(rival, chosen *candidate, rivalCost, chosenCost Cost) (promoted bool) {
 	l.nextTrial = 0
 	r := l.record(rival.id)
@@ -194,7 +195,8 @@ func (l *lesson) win(rival, chosen *candidate, rivalCost, chosenCost Cost) (prom
 		return false
 	}
 	*r = record{plan: rival.id, observed: rivalCost, estimated: rival.Cost, proven: true}
-	// Trials follow wasteful executions only. The displaced plan keeps its cheap ones as the probe.
+	// Trials follow only wasteful executions, so the displaced plan may still be cheaper in others. It becomes the
+	// probe.
 	*l.record(chosen.id) = record{plan: chosen.id, observed: chosenCost, estimated: chosen.Cost, due: l.wasteful + Learning.Retry}
 	l.probe, l.credit = chosen.id, firstCredit
 	l.proven, l.recent, l.usual = true, rivalCost.Micros, rivalCost.Micros

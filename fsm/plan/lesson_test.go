@@ -6,8 +6,8 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// TestLessonsAreBounded: a cache keeps a bounded number of lessons, among them those that are in use, and a
-// lesson a bounded number of plans. Cheap queries leave nothing.
+// TestLessonsAreBounded: a cache keeps feedback for a bounded number of keys, among them those that are in use, and
+// for a bounded number of plans per key. Cheap queries leave nothing.
 func TestLessonsAreBounded(t *testing.T) {
 	orders := pools["orders"]
 	indexes := orders.known(t)

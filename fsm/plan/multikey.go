@@ -10,9 +10,9 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// combinable are the comparisons that may bound an index together. {"l.a": 1, "l.b": 2} also
-// matches if two elements of l have one value each, and then no key has both. So of fields that
-// may lead through one array only the first is bounded, unless one $elemMatch compares them.
+// combinable returns the predicates that may bound a multikey index together. {"l.a": 1, "l.b": 2} also matches if
+// two elements of l have one value each, and then no key has both. So among fields that may lead through the same
+// array only the first is bounded, unless one $elemMatch compares them.
 func (x *Index) combinable(all []query.Ask) []query.Ask {
 	if x.Traits&index.Many == 0 || !x.PerElement() {
 		return all
@@ -37,9 +37,9 @@ func (x *Index) combinable(all []query.Ask) []query.Ask {
 	return all
 }
 
-// decidesMultikey reports whether every entry that a walk finds in a multikey index is of a matching document.
-// That holds if the filter is one positive comparison for each bounded field: it is satisfied by any element,
-// whatever the others are. A path with a number has keys for more values than the filter compares.
+// decidesMultikey reports whether every entry that a scan finds in a multikey index belongs to a matching document.
+// That holds if the filter is one positive predicate for each bounded field, because any element satisfies it
+// regardless of the others. A path with a number is excluded: it has keys for more values than the filter compares.
 func (r *reckoning) decidesMultikey(w *Walk) bool {
 	x := w.Index
 	if !r.whole || x.Traits&^index.Alike != index.Many || x.Unordered() || len(r.all) != w.Bound || !r.told(w) {
@@ -61,14 +61,14 @@ func firstName(path string) string {
 	return name
 }
 
-// leader is the first field that begins with the same name as a path.
+// leader returns the position of the first field that begins with the same name as a path.
 func (x *Index) leader(path string) int {
 	return slices.IndexFunc(x.Spec().Fields, func(f api.IndexField) bool { return firstName(f.Path) == firstName(path) })
 }
 
-// sharedElement finds the $elemMatch that compares the most of the first paths, and how many these
-// are. It is nil and 1 if none compares two. The paths must part right inside the element, or
-// they might lead through another array there.
+// sharedElement returns the $elemMatch that compares the longest prefix of paths, and the length of that prefix. It
+// returns nil and 1 if none compares two. The paths must diverge directly inside the element, or they might lead
+// through another array there.
 func sharedElement(all []query.Ask, paths []string) (element *query.Element, most int) {
 	most = 1
 	for _, a := range all {

@@ -7,10 +7,10 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// maxAlternatives is how many branches of an $or, or values of an $in, are compared with an index's filter.
+// maxAlternatives limits the branches of an $or, or the values of an $in, that are compared with an index's filter.
 const maxAlternatives = 1000
 
-// implied reports whether every document that satisfies the comparisons is in a partial index.
+// implied reports whether every document that satisfies the predicates is in a partial index.
 func implied(x *Index, all []query.Ask) bool { return x.implies(all, x.Filter()) }
 
 func (x *Index) implies(all []query.Ask, c *index.Condition) bool {
@@ -28,8 +28,8 @@ func (x *Index) implies(all []query.Ask, c *index.Condition) bool {
 	})
 }
 
-// alternatives are the parts of an $or and, if lists is set, the values of an $in; nil: there are
-// none, or too many to look at.
+// alternatives returns the branches of an $or or, if lists is set, an equality for each value of an $in. It returns
+// nil if there are none, or too many.
 func alternatives(a *query.Ask, lists bool) (parts []query.Ask) {
 	switch {
 	case a.Kind == query.AskAny && len(a.Of) <= maxAlternatives:
@@ -42,7 +42,7 @@ func alternatives(a *query.Ask, lists bool) (parts []query.Ask) {
 	return parts
 }
 
-// includes reports whether a comparison implies one of the same field in the index's filter.
+// includes reports whether a predicate implies a condition on the same field in the index's filter.
 func (x *Index) includes(c *index.Condition, a *query.Ask) bool {
 	switch a.Kind {
 	case query.AskExists:

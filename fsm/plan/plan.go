@@ -9,147 +9,172 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// Index is an index that may be used.
+// Index is an index that is available to the planner, with its state in one shard group.
 type Index struct {
 	Number uint32
 	*index.Index
-	Traits index.Traits // of the documents that it has here
-	Stats  *Stats       // nil: not known yet
+	Traits index.Traits // of the indexed documents in this shard group
+	Stats  *Stats       // nil: not collected yet
 
-	otherOrder bool // it compares strings differently from the query
+	otherOrder bool // the index's collation differs from the query's
 }
 
-// Walk goes through the entries of one index.
+// IndexScan reads key ranges of one index. Invariant: Single <= Fixed <= Bound.
 type Walk struct {
 	Index *Index
-	Keys  []index.Range // in order; none touches another
-	Bound int           // so many fields, the first ones, are bounded
-	Fixed int           // and so many of them to certain values
-	One   int           // and so many of these to a single one
-	Rows  float64       // entries that it meets, about
-	// Dense: the ranges lie so close together that reading the entries between them costs less
-	// than a seek for each.
+	Keys  []index.Range // the index bounds: sorted, disjoint ranges
+	Bound int           // number of leading fields that have bounds
+	Fixed int           // number of leading fields that are bounded to a list of values
+	One   int           // number of leading fields that are bounded to a single value
+	Rows  float64       // estimated number of entries in the ranges
+	// Dense is set if the ranges are so close together that reading the entries between them costs less than a seek
+	// for each range.
 	Dense bool
-	// Inner, if not nil, narrows a walk that has all keys: behind each value of the first field, it reads only
-	// these ranges of the following fields.
+	// Inner, if not nil, makes a full index scan a skip scan: for each value of the first field, it reads only these
+	// ranges of the following fields.
 	Inner []index.Range
-	// Merged, if not 0, is how many fields precede those of the sort in an ordered plan that merges its ranges.
+	// Merged, if not 0, is the number of fields that precede the sort fields in an ordered plan that merges its
+	// ranges.
 	Merged int
 
-	share  float64 // of all documents, that a geospatial walk is expected to meet
-	gaps   float64 // entries outside the ranges that a dense or an inner walk reads, about
-	told   int     // comparisons that hold for every document with one of the keys
-	last   ranges  // of the last field that is bounded
-	prefix []byte  // of the keys: those of the single values
-	plain  bool    // a sort that the walk serves has none of the fields with single values
+	share  float64 // estimated fraction of all documents that a geospatial scan finds
+	gaps   float64 // estimated entries outside the ranges that a dense scan or a skip scan reads
+	told   int     // number of predicates that hold for every document within the bounds
+	last   ranges  // bounds of the last bounded field
+	prefix []byte  // common prefix of the keys: the fields with a single value
+	plain  bool    // the sort that the scan provides has no field that is bounded to a single value
 
-	by []query.SortField // of that sort
+	by []query.SortField // the fields of that sort
 }
 
-// Plan is how documents are found.
+// Plan is the access path of a query, with its estimated cost.
 type Plan struct {
-	// IDs is how many documents the filter names, if it names them: they are looked up.
+	// IDs is the number of documents that the filter names by ID, if it does. They are fetched directly.
 	IDs int
-	// Walks find the documents; those of all are fetched or, if Both is set, those that
-	// every walk finds. None: all documents are looked at.
+	// Scans find the candidate documents. The plan fetches the union of their results, or the intersection if
+	// Intersect is set. A plan without Scans and without IDs is a collection scan.
 	Walks []Walk
 	Both  bool
-	// Named are the IDs in the other branches of an $or. Their documents are candidates too.
+	// ExtraIDs are the IDs in those branches of an $or that have no index scan. Their documents are candidates too.
 	Named []string
-	// Ordered: the one walk has the documents in the sort's order; Reverse, if it goes
-	// from the last entry to the first.
+	// Ordered is set if the plan's only scan returns the documents in sort order. Reverse is set if it runs backward
+	// to do so.
 	Ordered, Reverse bool
-	// Decided: every document that is found matches. Exact: it is also found once.
+	// Decided is set if every candidate matches the filter. Exact is set if each is also found only once.
 	Decided, Exact bool
-	// EachValue: one document for each value of the walk's first field has all distinct values that are wanted.
+	// EachValue is set if one document for each value of the scan's first field yields all distinct values that the
+	// query requests.
 	EachValue bool
-	// counts: only the number of documents is wanted.
+	// counts is set if the query needs only the number of matches.
 	counts bool
-	// Cover, if not nil, answers from the one walk's entries alone.
+	// Cover, if not nil, makes the plan index-only: the entries of its only scan have all that the query reads.
 	Cover *Cover
 
 	Cost Cost
-	// Most is after how many entries a look at all documents would have cost less.
+	// MaxEntries is the number of entries beyond which a collection scan would have been cheaper. The executor
+	// abandons the plan there.
 	Most uint64
-	// Known: what it costs was reckoned from statistics, and not guessed.
+	// HasStats is set if the cost was estimated from statistics, not from default selectivities.
 	Known bool
-	// Others are the plans that lost, and the indexes that do not help; with Explain.
+	// Rejected lists the plans that lost and the indexes that are unusable. It is set only with Query.Explain.
 	Others []Other
 
 	class uint8  // of the estimated number of matches; see classOf
-	why   string // it was rejected, if that was learned
+	why   string // why the plan was rejected, if execution feedback is the reason
 }
 
-// Other is a plan that was not taken.
+// RejectedPlan describes a plan that was not chosen, for explain output.
 type Other struct {
-	Index string // names
+	Index string // the names of its indexes
 	How   string
-	Cost  float64 // microseconds; 0: it cannot serve the query
+	Cost  float64 // microseconds; 0: the index cannot serve the query
 	Why   string
 }
 
-// Question is what is planned for.
+// Query is the input of the planner.
 type Question struct {
 	Filter *query.Filter
 	Sort   *query.Sort // nil: by ID
-	// First is how many documents are wanted, the first ones of the order; 0: all.
+	// First is the limit: the number of documents that are needed from the start of the order. 0 means all.
 	First uint64
-	// InOrder: the documents may be looked at in the sort's order.
+	// InOrder allows plans that scan an index in sort order.
 	InOrder bool
-	// FirstOfEach: of the documents with one value in the sort's first field, only the first is needed.
+	// FirstOfEach is set if only the first document is needed for each value of the sort's first field.
 	FirstOfEach bool
-	// Count: only how many documents match is wanted.
+	// Count is set if only the number of matches is needed.
 	Count bool
-	// Bare: of a document only its ID is wanted, and what Fields, Values or Group shows.
+	// FieldsOnly is set if the query needs only a document's ID and what Fields, Values or Group reads. It allows an
+	// index-only plan.
 	Bare   bool
 	Fields *query.Projection
 	Values *query.Values
 	Group  *query.Grouping
 
-	Documents uint64 // that a look at all of them meets
-	Prefix    bool   // they are those whose IDs begin with a prefix
+	Documents uint64 // number of documents that a collection scan would read
+	Prefix    bool   // Documents counts only the IDs with the request's prefix
 	IDRange   bool   // the filter restricts a collection scan to a range of IDs
-	// Hint is the name of the index to use, whatever others promise; empty: none.
+	// Hint names the index to use regardless of cost. Empty means no hint.
 	Hint string
-	// Must refuses a plan that looks at all documents: the answer has no walks then.
+	// RequireIndex excludes a collection scan. If no index can serve the query, the plan has no Scans.
 	Must    bool
 	Explain bool
-	// Narrow forbids dense walks: a transaction depends on the keys that it reads.
+	// Narrow forbids dense scans, because a transaction depends on every key that it reads.
 	Narrow bool
-	// Restricted: an access policy may hide a document that matches, or its fields.
+	// Restricted is set if an access policy may hide a matching document or its fields.
 	Restricted bool
 	// Collection is the ID under which a Cache lists the plan.
 	Collection uint32
 }
 
 const (
-	// maxList is how many values of one field a walk looks up at most, and maxKeys how many ranges
-	// there may be when those of several fields are combined.
+	// maxList limits the values of one field that a scan looks up. maxKeys limits the ranges that result from
+	// combining the values of several fields.
 	maxList = 100_000
 	maxKeys = 1000
-	// longList is how many values a list may have without regard to the cost of computing their ranges.
+	// longList is the length up to which a list becomes index bounds regardless of the cost of computing them.
 	longList = 10_000
-	// manyRanges is from how many ranges on a walk may be dense.
+	// manyRanges is the number of ranges from which a scan may be dense.
 	manyRanges = 64
-	// maxMerged is how many ranges an ordered plan merges, as in MongoDB.
+	// maxMerged limits the ranges that an ordered plan merges, as in MongoDB.
 	maxMerged = 200
-	// maxBoth is how many walks find documents together.
+	// maxIntersected limits the scans of an index intersection.
 	maxBoth = 3
 )
 
-// reckoning is a question on its way to a plan.
+// planner chooses the plan of one query in one shard group.
+//
+// The problem: several access paths can serve a query, and their costs differ by orders of magnitude. The planner
+// must find a cheap one without reading data, from statistics that may be stale or missing. It must itself be cheap,
+// because it runs in every request to a shard group.
+//
+// The steps, in enumerate (a filter that names its documents by ID needs none of them):
+//  1. Extract the predicates that an index can serve, and drop the indexes that a hint or the collation excludes.
+//  2. Estimate the number of matches from the selectivity of the predicates, which are assumed to be independent.
+//  3. Compute the bounds of a scan of each index, and estimate its entries. The smallest estimate caps the number of
+//     matches.
+//  4. Build the candidate plans: each scan alone (also index-only, or in sort order), a union for each $or, an
+//     intersection, skip scans, and the collection scan.
+//  5. Estimate the cost of each candidate (estimateCost), and keep the cheapest. Of equal ones, the first wins.
+//
+// Invariants:
+//   - Every matching document is a candidate of every plan. Bounds may be too wide, but never too narrow. A partial
+//     or sparse index is used only if the predicates imply that it has every match.
+//   - Statistics decide only which plan is chosen, never what the query returns. Decided, Exact, Ordered and Cover
+//     follow from the query, the index's definition and its traits, never from an estimate.
+//   - Every index plan has a limit (Plan.MaxEntries) at which the executor may abandon it, which bounds the cost of
+//     an underestimate.
 type reckoning struct {
 	*Question
-	indexes []Index     // that may be used
-	stats   []Index     // whose statistics count, as those of others do too
-	all     []query.Ask // what the filter asks; all of it holds
-	scalars []string    // paths that must lead to no array
-	whole   bool        // and nothing else is asked
-	docs    float64     // that a look at all documents meets
-	match   float64     // of them match, about
-	class   uint8       // of that number, whichever indexes may be used
-	known   bool        // there are statistics
-	filter  float64     // what it costs to apply the filter to a document
+	indexes []Index     // the indexes that plans may use
+	stats   []Index     // the indexes whose statistics apply, including some that plans may not use
+	all     []query.Ask // the filter's predicates, as a conjunction
+	scalars []string    // paths that the filter requires not to lead to an array
+	whole   bool        // the filter has no conditions besides all and scalars
+	docs    float64     // documents that a collection scan reads
+	match   float64     // estimated number of matches
+	class   uint8       // class of that number, independent of which indexes plans may use
+	known   bool        // some index has statistics
+	filter  float64     // cost of applying the filter to one document
 
 	scan   Plan
 	best   Plan
@@ -157,10 +182,10 @@ type reckoning struct {
 	others []Plan
 }
 
-// Choose finds the plan that costs least. The indexes are in order of their names.
+// Choose returns the plan with the lowest estimated cost. The indexes must be sorted by name.
 func Choose(q Question, indexes []Index) Plan { return choose(q, indexes, nil) }
 
-// choose is Choose, but only some of the indexes may be used; nil: all.
+// choose is Choose, restricted to the indexes with the numbers in some. nil means all.
 func choose(q Question, indexes []Index, some []uint32) Plan {
 	if ids, ok := q.Filter.IDs(); ok {
 		n := float64(len(ids))
@@ -175,13 +200,13 @@ func choose(q Question, indexes []Index, some []uint32) Plan {
 	return p
 }
 
-// Plans are all that can serve a query, for tests that try each of them.
+// Plans returns all candidate plans of a query, for tests that run each of them.
 func Plans(q Question, indexes []Index) []Plan {
 	q.Explain = true
 	return reckon(&q, indexes, nil).others
 }
 
-// reckon makes the plans, and finds the best one.
+// enumerate builds the candidate plans and finds the cheapest. See planner for the steps.
 func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 	r := &reckoning{Question: q, indexes: indexes, docs: float64(max(q.Documents, fewDocuments))}
 	if q.Prefix {
@@ -211,7 +236,7 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 	r.all = conjunction(nil, &ask)
 	walks := r.walks(nil, r.all)
 	if slices.ContainsFunc(walks, func(w Walk) bool { return w.Bound > 0 && w.Index.Stats == nil }) {
-		// A guess is no reason to search the whole collection in insertion order.
+		// A default selectivity does not justify a scan of the whole collection in insertion order.
 		walks = slices.DeleteFunc(walks, func(w Walk) bool { return w.Index.IsOrder() })
 	}
 	for i := range walks {
@@ -228,7 +253,8 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 	for i := range walks {
 		r.inner(walks[i])
 	}
-	// Such a count reads as many entries as its limit. A scan is short only if the matches are spread evenly.
+	// A count with a limit, whose bounds decide the filter, reads only as many entries as its limit. A collection
+	// scan stops early only if the matches are spread evenly.
 	isBounded := q.Count && q.First > 0 && r.best.Decided
 	if !q.Must && q.Hint == "" && !isBounded {
 		r.consider(r.scan)
@@ -236,7 +262,7 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 	return r
 }
 
-// consider takes a plan if it costs less than the best so far.
+// consider estimates the cost of a plan, and keeps the plan if it is the cheapest so far.
 func (r *reckoning) consider(p Plan) {
 	if len(p.Walks) > 0 {
 		p.Cost = r.price(&p)
@@ -253,14 +279,15 @@ func (r *reckoning) consider(p Plan) {
 	}
 }
 
-// entriesWorth is after how many entries a plan is given up for a collection scan with this cost.
+// abandonAfter returns the number of entries after which the plan is abandoned for a collection scan with the given
+// cost.
 func (p *Plan) entriesWorth(scan float64) uint64 {
 	each := p.Cost.Micros / max(p.Cost.Keys, 1)
 	return 100 + uint64(scan/max(each, entryCost))
 }
 
-// walks appends those of all indexes that have every document that satisfies the comparisons. A negation
-// splits a range, and its seeks may cost more than they save. So there is also a walk without it.
+// appendScans appends a scan for each index that has every document satisfying the predicates. A negation splits a
+// range, and the added seeks may cost more than they save, so a scan without the negations is appended too.
 func (r *reckoning) walks(out []Walk, all []query.Ask) []Walk {
 	for i := range r.indexes {
 		x := &r.indexes[i]
@@ -279,7 +306,7 @@ func (r *reckoning) walks(out []Walk, all []query.Ask) []Walk {
 	return out
 }
 
-// single plans with one index.
+// single considers the plans that use one index scan.
 func (r *reckoning) single(w *Walk) {
 	p := Plan{Walks: []Walk{*w}, Exact: r.whole && w.Index.whole() && w.Index.Sorted() && r.told(w), counts: r.Count, Cover: r.cover(w.Index)}
 	if p.Decided = p.Exact; r.decidesMultikey(w) {
@@ -313,14 +340,14 @@ func (r *reckoning) ordered(p Plan) {
 	}
 }
 
-// scansFewIDs reports whether a collection scan reads only a range of IDs, or stops at the limit of a sort by _id.
-// A full index scan can do neither.
+// scansFewIDs reports whether a collection scan reads only a range of IDs, or stops at the limit of a sort by _id. A
+// full index scan can do neither.
 func (r *reckoning) scansFewIDs() bool {
 	isSorted, _ := SortsByID(r.Sort)
 	return r.IDRange || isSorted && r.InOrder
 }
 
-// takes is what it costs to look up all that a walk names.
+// fetchCost returns the cost of running the scan and fetching every document that it finds.
 func (w *Walk) takes() float64 {
 	return w.seeks()*searchCost + w.gaps*entryCost + w.Rows*(entryCost+lookupCost)
 }
@@ -335,11 +362,11 @@ func (w *Walk) seeks() float64 {
 	return float64(len(w.Keys))
 }
 
-// intersection plans with several indexes, by different fields, that name fewer documents
-// together than each alone.
+// intersection considers a plan that intersects scans on different fields, which together find fewer documents than
+// each alone.
 func (r *reckoning) intersection(walks []Walk) {
 	walks = slices.DeleteFunc(slices.Clone(walks), func(w Walk) bool {
-		return w.Bound == 0 || w.Dense || w.Index.Stats == nil // guesses say nothing of whether it pays
+		return w.Bound == 0 || w.Dense || w.Index.Stats == nil // only statistics can show that it pays
 	})
 	slices.SortStableFunc(walks, func(a, b Walk) int { return cmp.Compare(a.takes(), b.takes()) })
 	var p Plan
@@ -361,8 +388,8 @@ func (r *reckoning) intersection(walks []Walk) {
 	}
 }
 
-// meets says that two walks are bounded by one field, or that one is of a partial index whose
-// documents all have what bounds the other.
+// overlaps reports whether two scans have bounds on the same field, or one is of a partial index whose filter has a
+// condition on a bounded field of the other. Their selectivities are then not independent.
 func (w *Walk) meets(o *Walk) bool {
 	if w.within(o) || o.within(w) {
 		return true
@@ -375,7 +402,7 @@ func (w *Walk) meets(o *Walk) bool {
 	return false
 }
 
-// within says that a partial index has a condition for one of the fields that bound another.
+// within reports whether the filter of w's partial index has a condition on a field that bounds o.
 func (w *Walk) within(o *Walk) bool {
 	return slices.ContainsFunc(w.Index.Filter().Paths(), func(path string) bool {
 		i := o.Index.field(path)
@@ -383,7 +410,7 @@ func (w *Walk) within(o *Walk) bool {
 	})
 }
 
-// conjunction are the comparisons that all hold.
+// conjunction appends the conjuncts of a predicate to all, and flattens nested conjunctions.
 func conjunction(all []query.Ask, a *query.Ask) []query.Ask {
 	if a.Kind != query.AskAll {
 		return append(all, *a)

@@ -214,7 +214,7 @@ func (x *indexed) add(n int, body doc.Raw) {
 	}
 }
 
-// find is the entries that a walk goes through.
+// find returns the entries that an index scan reads.
 func (x *indexed) find(w *Walk) (found []entry) {
 	for _, e := range x.entries {
 		if w.Inner != nil && !slices.ContainsFunc(w.Inner, func(r index.Range) bool { return r.Has(e.key[len(x.Prefix(e.key, 1)):]) }) {
@@ -257,7 +257,7 @@ func (c *trial) fail(p *Plan, format string, args ...any) {
 	c.t.Fatalf("%s, by %s: %s\n%s", c.name, p, fmt.Sprintf(format, args...), strings.Join(lines, "\n"))
 }
 
-// entries are those that a plan finds, of documents that all walks find if they must agree.
+// entries returns the entries that a plan finds. For an intersection, those are of the documents that all scans find.
 func (c *trial) entries(p *Plan) (got []entry) {
 	times := map[int]int{}
 	for i := range p.Walks {

@@ -10,8 +10,7 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// ranges are where the keys lie of the values that satisfy something: in order, and none
-// touches another.
+// ranges are the bounds of one field: sorted, disjoint key ranges.
 type ranges []index.Range
 
 var compared = map[query.AskKind]index.Op{
@@ -19,8 +18,8 @@ var compared = map[query.AskKind]index.Op{
 	query.AskGreater: index.Greater, query.AskGreaterOrEqual: index.GreaterOrEqual, query.AskIn: index.Equal,
 }
 
-// rangesOf are those of a comparison. ok is false if the keys do not tell; exact, that all
-// values in them satisfy it.
+// rangesOf returns the bounds of a predicate. ok is false if key ranges cannot express it. exact is set if all values
+// in the ranges satisfy it.
 func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 	switch a.Kind {
 	case query.AskExists:
@@ -41,7 +40,7 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 		return all.tidy(), false, true
 	case query.AskPrefix:
 		key := doc.AppendOrderedKey(nil, a.In[0])
-		key = key[:len(key)-2] // without its end
+		key = key[:len(key)-2] // without the string's terminator
 		regexes := doc.AppendOrderedKey(nil, doc.AppendRegex(nil, "", ""))[:1]
 		return ranges{{From: key, To: index.After(key)}, {From: regexes, To: index.After(regexes)}}, false, true
 	}
@@ -51,7 +50,7 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 		if !ok {
 			return nil, false, false
 		}
-		exact = exact && v.Kind() != doc.KindNull // which also finds undefined
+		exact = exact && v.Kind() != doc.KindNull // the range of null also has undefined
 		if !r.Empty() {
 			all = append(all, r)
 		}
@@ -60,7 +59,7 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 }
 
 // rangesOfArray is rangesOf for the equality of a path with an array. A matching document has the key of the first
-// element, or, if the array is itself an element, its whole key. ok is false for other comparisons.
+// element or, if the array is itself an element, the array's key. ok is false for other predicates.
 func rangesOfArray(a *query.Ask) (all ranges, ok bool) {
 	if a.Kind != query.AskEqual || a.In[0].Kind() != doc.KindArray || slices.ContainsFunc(strings.Split(a.Path, "."), isPosition) {
 		return nil, false
@@ -72,7 +71,7 @@ func rangesOfArray(a *query.Ask) (all ranges, ok bool) {
 	return ranges{first, index.PointOf(doc.AppendOrderedKey(nil, a.In[0]))}.tidy(), ok
 }
 
-// rangesOutside is rangesOf for the negation of a comparison.
+// rangesOutside is rangesOf for the negation of a predicate.
 func rangesOutside(a *query.Ask) (all ranges, exact, ok bool) {
 	if a.Kind == query.AskExists {
 		return ranges{index.Nothing}, false, true
@@ -96,7 +95,7 @@ func rangesOutside(a *query.Ask) (all ranges, exact, ok bool) {
 
 func isNegation(a query.Ask) bool { return a.Kind == query.AskNot }
 
-// excludesNull reports whether a comparison is like {$ne: null}.
+// excludesNull reports whether a predicate is like {$ne: null}.
 func excludesNull(a *query.Ask) bool {
 	return a.Kind == query.AskNot && slices.ContainsFunc(a.Of[0].In, doc.Raw.IsNull)
 }
@@ -105,7 +104,7 @@ func excludesNull(a *query.Ask) bool {
 // not missing either: the document matches {"a.b": {$ne: null}}, and has the key of null.
 func nested(path string) bool { return strings.Contains(path, ".") }
 
-// demandsField reports whether a comparison holds only for documents that have its field.
+// demandsField reports whether a predicate holds only for documents that have its field.
 func demandsField(a *query.Ask) bool {
 	switch a.Kind {
 	case query.AskExists, query.AskType, query.AskPrefix:
@@ -119,7 +118,7 @@ func demandsField(a *query.Ask) bool {
 	})
 }
 
-// dropLongLists removes the lists with more than most values.
+// dropLongLists removes the lists with more than limit values.
 func dropLongLists(a *query.Ask, most int) (dropped bool) {
 	if len(a.In) > most {
 		*a = query.Ask{}
@@ -131,7 +130,7 @@ func dropLongLists(a *query.Ask, most int) (dropped bool) {
 	return dropped
 }
 
-// tidy puts ranges in order and joins those that overlap.
+// normalize sorts the ranges and merges those that overlap.
 func (all ranges) tidy() ranges {
 	slices.SortFunc(all, func(a, b index.Range) int { return bytes.Compare(a.From, b.From) })
 	out := all[:0]
@@ -147,14 +146,14 @@ func (all ranges) tidy() ranges {
 	return out
 }
 
-// both are the ranges that lie in two lists. It is never nil, which would mean any value.
+// intersect returns the intersection of two lists. The result is never nil, which would mean no bounds.
 func (all ranges) both(o ranges) ranges {
 	out := ranges{}
 	for len(all) > 0 && len(o) > 0 {
 		if r := index.Both(all[0], o[0]); !r.Empty() {
 			out = append(out, r)
 		}
-		if bytes.Compare(all[0].To, o[0].To) <= 0 { // no other range meets the one that ends first
+		if bytes.Compare(all[0].To, o[0].To) <= 0 { // no other range overlaps the one that ends first
 			all = all[1:]
 		} else {
 			o = o[1:]
@@ -163,7 +162,7 @@ func (all ranges) both(o ranges) ranges {
 	return out
 }
 
-// and is both for lists that may be nil.
+// and is intersect for lists that may be nil.
 func (all ranges) and(o ranges) ranges {
 	switch {
 	case all == nil:
@@ -187,7 +186,7 @@ func (all ranges) points() bool {
 	return !slices.ContainsFunc(all, func(r index.Range) bool { return !r.Point })
 }
 
-// narrower guesses which of two lists has fewer keys.
+// narrower reports whether the list is likely to contain fewer keys than o.
 func (all ranges) narrower(o ranges) bool {
 	if all.points() != o.points() {
 		return all.points()
@@ -198,7 +197,7 @@ func (all ranges) narrower(o ranges) bool {
 	return all.closed() > o.closed()
 }
 
-// closed is how many ends are not those of a class of values.
+// closed counts the endpoints that are values, not the ends of a class of values.
 func (all ranges) closed() (n int) {
 	for _, r := range all {
 		if len(r.From) > 1 {

@@ -8,14 +8,14 @@ import (
 	"github.com/impossibledb/idb/fsm/index"
 )
 
-// These plans skip through an index, with a seek for each value of its leading fields. They read the ranges of a later
-// field behind each value (Walk.Inner), its first match (Question.FirstOfEach), or any document with it (Plan.EachValue).
-// All need whole keys, and statistics that tell the number of values.
+// Skip scans seek to each value of an index's leading fields. For each value, they read the ranges of a later field
+// (IndexScan.Inner), the first match (Query.FirstOfEach), or any one document (Plan.EachValue). All need untruncated
+// keys, and statistics for the number of distinct values.
 
 // innerMargin raises the estimate of a skip scan, so that an index that begins with the field wins a close comparison.
 const innerMargin = 1.5
 
-// Prefix returns the part of a whole key that has the first so many fields.
+// Prefix returns the part of an untruncated key that has the given number of leading fields.
 func (x *Index) Prefix(key []byte, fields int) []byte {
 	n := 0
 	for _, f := range x.Spec().Fields[:fields] {
@@ -24,8 +24,8 @@ func (x *Index) Prefix(key []byte, fields int) []byte {
 	return key[:n]
 }
 
-// inner plans with a walk that has no bound, if the filter bounds the second field of its index. Whether a query that
-// requires an index is rejected must not depend on statistics.
+// skipScan considers a skip scan in place of a scan without bounds, if the filter bounds the index's second field. It
+// does not apply with RequireIndex, because whether such a query is rejected must not depend on statistics.
 func (r *reckoning) inner(w Walk) {
 	x := w.Index
 	if w.Bound > 0 || r.Must || x.Stats == nil || len(x.Spec().Fields) < 2 || !x.Sorted() || !x.whole() || x.IsOrder() {
@@ -69,7 +69,8 @@ func (p *Plan) ValuePrefix(key []byte) int {
 	return len(x.Prefix(key, 1))
 }
 
-// sortFields is how many fields of the index reach up to the first one of the sort that the walk serves.
+// sortFields returns the number of index fields up to and including the first field of the sort that the scan
+// provides.
 func (w *Walk) sortFields() int {
 	if w.Index.IsOrder() || len(w.by) == 0 {
 		return 0

@@ -9,50 +9,51 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// maxSample is how many keys Stats have at least, where an index has more; and at most twice
-// as many. A value that one entry in 256 has is seen as frequent.
+// maxSample is the minimum size of the sample of an index that has more entries. The maximum is twice that. A value
+// that occurs in one of 256 entries is recognized as frequent.
 const maxSample = 256
 
-// Stats say how the entries of an index are spread over its keys, in one shard group. They
-// are as of some moment, and never decide what an answer is.
+// Stats describe the distribution of an index's keys in one shard group: the numbers of distinct values, and an
+// evenly spaced sample that serves as an equi-depth histogram. They may be stale, and never affect the result of a
+// query.
 type Stats struct {
 	entries float64
-	// Of the first field, the first two together, …: how many different values there are,
-	// and how many entries one has that is not frequent.
+	// For each prefix of the index's fields: the number of distinct values, and the average number of entries of a
+	// value that is not frequent.
 	distinct, usual []float64
-	sample          []sampled  // in order
-	values          [][][]byte // of each field, the keys of its values in the sample, in order
-	step            float64    // how many entries a sampled one stands for
+	sample          []sampled  // sorted
+	values          [][][]byte // for each field, the sorted keys of its values in the sample
+	step            float64    // number of entries that a sampled key represents
 }
 
 type sampled struct {
 	key   []byte
-	parts [][]byte // the keys of the fields' values, as they ascend
+	parts [][]byte // the keys of the fields' values, in ascending encoding
 }
 
-// Entries is how many there were.
+// Entries returns the number of entries at the time the statistics were collected.
 func (s *Stats) Entries() uint64 { return uint64(s.entries) }
 
-// Distinct is how many different values the first n fields had.
+// Distinct returns the number of distinct values of the first n fields.
 func (s *Stats) Distinct(n int) uint64 { return uint64(s.distinct[n-1]) }
 
-// Counter makes Stats of an index's entries.
+// StatsBuilder computes Stats from the entries of an index.
 type Counter struct {
 	index *index.Index
 	stats Stats
 	last  []byte
-	ends  []int // of the fields in last
-	every int   // how many entries lie between two sampled ones
-	left  int   // before the next
+	ends  []int // end offsets of the fields in last
+	every int   // distance between two sampled entries
+	left  int   // entries to skip before the next sampled one
 }
 
-// NewCounter begins.
+// NewStatsBuilder returns a builder that has seen no entries.
 func NewCounter(x *index.Index) *Counter {
 	n := len(x.Spec().Fields)
 	return &Counter{index: x, every: 1, stats: Stats{distinct: make([]float64, n), usual: make([]float64, n)}}
 }
 
-// Add takes the next entry's key. Keys come in order.
+// Add adds the key of the next entry. Keys must arrive in order.
 func (c *Counter) Add(key []byte) {
 	s := &c.stats
 	if s.entries++; !bytes.Equal(key, c.last) {
@@ -60,7 +61,7 @@ func (c *Counter) Add(key []byte) {
 		for same < min(len(key), len(c.last)) && key[same] == c.last[same] {
 			same++
 		}
-		for i, end := range c.ends { // the first field that differs, and those behind it
+		for i, end := range c.ends { // count the first field that differs, and those after it
 			if same < end {
 				c.count(i)
 				break
@@ -110,8 +111,7 @@ func (c *Counter) sampled() sampled {
 	return s
 }
 
-// fieldEnds says where in a key the fields end. One whose value was cut has all that it may
-// have.
+// fieldEnds appends the end offset of each field in a key. A truncated field has the maximum length.
 func fieldEnds(ends []int, x *index.Index, key []byte) []int {
 	start, share := 0, index.MaxKeyBytes/len(x.Spec().Fields)
 	for _, f := range x.Spec().Fields {
@@ -125,7 +125,7 @@ func fieldEnds(ends []int, x *index.Index, key []byte) []int {
 	return ends
 }
 
-// Stats ends the counting.
+// Stats completes the statistics and returns them.
 func (c *Counter) Stats() *Stats {
 	s := &c.stats
 	s.step = float64(c.every)
@@ -152,7 +152,7 @@ func (c *Counter) Stats() *Stats {
 	return s
 }
 
-// rows is how many entries a walk has, about.
+// rows estimates the number of entries within a scan's bounds.
 func (s *Stats) rows(w *Walk) (n float64) {
 	usual := s.step
 	if w.Fixed > 0 {
@@ -171,7 +171,7 @@ func (s *Stats) rows(w *Walk) (n float64) {
 	return min(n, s.entries)
 }
 
-// atMost is how many entries some ranges have by the sample alone, rounded up.
+// atMost estimates the entries in some ranges from the sample alone, rounded up.
 func (s *Stats) atMost(keys []index.Range) float64 {
 	hits := 1.0
 	for i := range keys {
@@ -180,7 +180,7 @@ func (s *Stats) atMost(keys []index.Range) float64 {
 	return min(hits*s.step, s.entries)
 }
 
-// hits is how many sampled keys lie in a range.
+// hits returns the number of sampled keys in a range.
 func (s *Stats) hits(r *index.Range) float64 {
 	from, _ := slices.BinarySearchFunc(s.sample, r.From, compareSampled)
 	to, _ := slices.BinarySearchFunc(s.sample, r.To, compareSampled)
@@ -189,7 +189,8 @@ func (s *Stats) hits(r *index.Range) float64 {
 
 func compareSampled(s sampled, key []byte) int { return bytes.Compare(s.key, key) }
 
-// satisfying is share for a comparison. It looks for the sample in a long list, whose ranges may not be needed.
+// predicateSelectivity is selectivity for a predicate. For a long list it searches the list for each sampled value,
+// because the list's ranges may never be needed.
 func (s *Stats) satisfying(field int, a *query.Ask) (share float64, ok bool) {
 	if len(a.In) <= maxKeys {
 		some, _, ok := rangesOf(a)
@@ -208,7 +209,7 @@ func (s *Stats) satisfying(field int, a *query.Ask) (share float64, ok bool) {
 	return max(hits, 0.5) / float64(len(s.sample)), true
 }
 
-// share is how many of all entries have a field's value in some ranges: from 0 to 1.
+// selectivity estimates the fraction of all entries whose value of a field is in some ranges, from 0 to 1.
 func (s *Stats) share(field int, some ranges) float64 {
 	if len(s.sample) == 0 || len(some) == 0 {
 		return 0
@@ -225,6 +226,6 @@ func (s *Stats) share(field int, some ranges) float64 {
 	return min(1, s.usual[0]*float64(len(some))/s.entries)
 }
 
-// nulls is how many of all entries do not say whether the document has a field: it is
-// missing, or null.
+// nulls estimates the fraction of all entries in which a field is null or missing. A key does not distinguish the
+// two.
 func (s *Stats) nulls(field int) float64 { return s.share(field, ranges{index.Nothing}) }

@@ -2,7 +2,7 @@ package plan
 
 import "math"
 
-// What some steps do, for those who draw plans in another way.
+// Descriptions of steps, exported for code that renders plans in another format.
 const (
 	CountEntries = "count entries"
 	LookUpIDs    = "fetch documents by ID"
@@ -10,27 +10,27 @@ const (
 	LookUpAll    = "fetch documents"
 	LookUpSome   = "fetch documents not covered by the index"
 	FoundByEach  = "intersection of"
-	AndSort      = ", sort"       // behind a step: it also sorts
-	IndexOnly    = ", index only" // behind a plan's text: it is covered
+	AndSort      = ", sort"       // suffix of a step that also sorts
+	IndexOnly    = ", index only" // suffix of the text of a covered plan
 )
 
-// Step is a step of a plan. The steps that it takes its rows from follow it, one deeper.
+// Step is a node of a plan tree. Its inputs follow it in the list, one level deeper.
 type Step struct {
 	Depth          int
 	What, Index    string
 	Expected, Rows uint64
 }
 
-// Ran is what a plan has read.
+// ExecStats counts what the execution of a plan has read.
 type Ran struct {
-	Entries []uint64 // of each walk
-	Named   uint64   // documents that the walks found together
-	Told    uint64   // of them, by their entries alone
-	Docs    uint64   // documents that were looked at
-	Found   uint64   // that match
+	Entries []uint64 // for each index scan
+	Named   uint64   // documents that the index scans found together
+	Told    uint64   // candidates that were served from their entries alone
+	Docs    uint64   // documents examined
+	Found   uint64   // documents that match
 }
 
-// All is how many entries were read.
+// All returns the total number of entries read.
 func (r *Ran) All() (n uint64) {
 	for _, e := range r.Entries {
 		n += e
@@ -38,7 +38,7 @@ func (r *Ran) All() (n uint64) {
 	return n
 }
 
-// Steps are the plan as a tree, with what was expected and what came of it.
+// Steps returns the plan as a tree, with estimated and actual rows.
 func (p *Plan) Steps(r *Ran, sorted bool) (out []Step) {
 	add := func(depth int, what, index string, expected float64, rows uint64) {
 		out = append(out, Step{depth, what, index, uint64(math.Ceil(expected)), rows})

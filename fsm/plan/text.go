@@ -9,7 +9,7 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// String says in words how the plan finds documents.
+// String describes the plan's access path.
 func (p *Plan) String() string {
 	switch {
 	case p.IDs > 0:
@@ -48,7 +48,7 @@ func (p *Plan) joins() string {
 	return " or "
 }
 
-// String says which keys the walk goes through.
+// String describes the scan's bounds.
 func (w *Walk) String() string {
 	var parts []string
 	for i, f := range w.Index.Spec().Fields[:w.Bound] {
@@ -81,7 +81,7 @@ func (w *Walk) String() string {
 	return strings.Join(parts, ", ") + " (" + ranges + ")"
 }
 
-// Names are the indexes that the plan uses, for people; none: it looks at all documents.
+// Names returns the names of the indexes that the plan scans. It is empty for a collection scan.
 func (p *Plan) Names() (names []string) {
 	for i := range p.Walks {
 		names = append(names, p.Walks[i].Index.Spec().Name)
@@ -89,7 +89,7 @@ func (p *Plan) Names() (names []string) {
 	return names
 }
 
-// lost says of the plans that were not taken, and of the indexes that help none, why.
+// rejected lists the plans that were not chosen and the indexes that no plan uses, each with the reason.
 func (r *reckoning) lost() (out []Other) {
 	taken := false
 	for i := range r.others {
@@ -122,7 +122,7 @@ func times(n float64) string {
 	return fmt.Sprintf("%.0f times as much", n)
 }
 
-// useless says why an index serves no plan.
+// unusableReason explains why no plan uses an index.
 func (x *Index) useless(all []query.Ask) string {
 	switch {
 	case x.otherOrder:

@@ -11,16 +11,18 @@ import (
 )
 
 const (
-	// fewBranches is how many branches of an $or keep their own walks. With more, each index has one.
+	// fewBranches is the number of branches of an $or up to which each keeps its own scan. With more, each index has
+	// one scan.
 	fewBranches = 16
-	// maxNamed bounds the IDs beside the walks of a union.
+	// maxExtraIDs limits Plan.ExtraIDs.
 	maxNamed = 100
-	// maxRepeated bounds the comparisons and values beside an $or, times its branches. Beyond
-	// that, only the branches narrow the walks.
+	// maxRepeated limits the predicates and values outside an $or, times its branches. Beyond that, only the branches
+	// bound the scans.
 	maxRepeated = 1_000_000
 )
 
-// union plans for an $or among the comparisons: each branch is found by an index of its own, or by its IDs.
+// union considers an index union for the predicate r.all[or], if that is an $or. Each branch gets its own index scan,
+// or is looked up by its IDs.
 func (r *reckoning) union(or int) {
 	branches := r.all[or].Of
 	if r.all[or].Kind != query.AskAny || len(branches) == 0 {
@@ -66,7 +68,7 @@ func (r *reckoning) union(or int) {
 	}
 }
 
-// namedKinds are those of the values that equal only the _id of the document with their ID.
+// namedKinds are the kinds of values that equal the _id of only the document with their ID.
 var namedKinds = []doc.Kind{doc.KindInt, doc.KindFloat, doc.KindString, doc.KindObjectID, doc.KindBinary}
 
 // namedBy returns the IDs of all documents that can match a branch, or nil.
@@ -88,7 +90,7 @@ func (r *reckoning) namedBy(branch *query.Ask) (ids []string) {
 	return ids
 }
 
-// withinBranches narrows a walk to the keys that the branches of an $or admit. Unlike a union, the result keeps the
+// withinBranches narrows a scan to the keys that the branches of an $or admit. Unlike a union, the result keeps the
 // order of the index. Keyset pagination has such a filter: a > x, or a = x and b > y.
 func (r *reckoning) withinBranches(w *Walk) (best Walk, found bool) {
 	if r.Sort == nil || !w.Index.Sorted() || !w.Index.whole() || len(w.Keys) > manyRanges || len(r.all) > fewBranches {
@@ -107,7 +109,7 @@ func (r *reckoning) withinBranches(w *Walk) (best Walk, found bool) {
 	return best, found
 }
 
-// joinBranches returns one walk for all branches of an $or, if each of them bounds the index.
+// joinBranches returns one scan for all branches of an $or, if each of them bounds the index.
 func (r *reckoning) joinBranches(x *Index, or int) (joined Walk, ok bool) {
 	for i := range r.all[or].Of {
 		all := conjunction(slices.Clip(r.all), &r.all[or].Of[i])
@@ -135,7 +137,7 @@ func (r *reckoning) joinBranches(x *Index, or int) (joined Walk, ok bool) {
 	return joined, joined.Index != nil
 }
 
-// sizeOf counts comparisons and their values.
+// sizeOf counts predicates and their values.
 func sizeOf(a *query.Ask) int {
 	n := 1 + len(a.In)
 	for i := range a.Of {
@@ -144,7 +146,7 @@ func sizeOf(a *query.Ask) int {
 	return n
 }
 
-// byIndex joins the walks of each index, so that ranges that overlap are read once.
+// byIndex merges the scans of each index, so that overlapping ranges are read once.
 func (r *reckoning) byIndex(walks []Walk) (out []Walk) {
 	for _, w := range walks {
 		i := slices.IndexFunc(out, func(o Walk) bool { return o.Index == w.Index })

@@ -10,8 +10,8 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// walk finds the keys that documents have which satisfy all comparisons. ok is false if the
-// index may lack some of the documents.
+// planScan computes the index bounds that contain every document satisfying all predicates. ok is false if the index
+// may lack some of those documents.
 func walk(x *Index, all []query.Ask) (w Walk, ok bool) {
 	all = x.collatable(all)
 	if !implied(x, all) {
@@ -20,7 +20,7 @@ func walk(x *Index, all []query.Ask) (w Walk, ok bool) {
 	return kinds[x.Kind()](x, all)
 }
 
-// byFields is walk for an ordered index.
+// byFields is planScan for an ordered index.
 func (x *Index) byFields(all []query.Ask) (w Walk, ok bool) {
 	spec := x.Spec()
 	if spec.Sparse && !present(x, all) {
@@ -56,8 +56,8 @@ func (x *Index) byFields(all []query.Ask) (w Walk, ok bool) {
 	return w, true
 }
 
-// told reports whether the walk's keys tell all that the comparisons ask, if the index has whole
-// keys of single values.
+// boundsAreExact reports whether every document within the scan's bounds satisfies all predicates, provided that the
+// index has one untruncated key for each document.
 func (r *reckoning) told(w *Walk) bool {
 	unknown := func(path string) bool {
 		leadsThrough := func(f api.IndexField) bool {
@@ -68,17 +68,19 @@ func (r *reckoning) told(w *Walk) bool {
 	return w.told == len(r.all) && !slices.ContainsFunc(r.scalars, unknown)
 }
 
-// Narrows reports whether the walk can leave documents out.
+// Narrows reports whether the scan can exclude documents.
 func (w *Walk) Narrows() bool {
 	return w.Bound > 0 || w.Inner != nil || w.Index.Partial() || w.Index.Spec().Sparse
 }
 
-// bounds are the keys that the comparisons leave to a field, and how many of them these
-// tell exactly; nil: any. Where documents have arrays two comparisons may hold for
-// different elements, so only one of them counts, with those that hold for the same element.
+// bounds returns the ranges to which the predicates restrict a field (nil: no restriction), and the number of
+// predicates that the ranges express exactly.
+//
+// In a multikey index, two predicates may hold for different array elements, so their ranges cannot be intersected.
+// Only the narrowest is used, together with those that must hold for the same element.
 func (x *Index) bounds(all []query.Ask, path string) (some ranges, exact int) {
 	many := x.Traits&index.Many != 0
-	var every ranges // of the comparisons that hold for every value of a document
+	var every ranges // from the predicates that hold for every value of a document
 	var elements map[*query.Element]ranges
 	for i := range all {
 		a := &all[i]
@@ -99,7 +101,7 @@ func (x *Index) bounds(all []query.Ask, path string) (some ranges, exact int) {
 			every = every.and(one)
 			continue
 		}
-		// A field of an element may be an array again.
+		// A field of an element may itself be an array.
 		if a.Element != nil && (a.Element.Path == path || mutant.On(mutant.PlanElementFields)) {
 			if elements == nil {
 				elements = map[*query.Element]ranges{}
@@ -114,13 +116,13 @@ func (x *Index) bounds(all []query.Ask, path string) (some ranges, exact int) {
 	return some.and(every), exact
 }
 
-// present says that the comparisons demand one of a sparse index's fields.
+// present reports whether the predicates require one of the fields of a sparse index to exist.
 func present(x *Index, all []query.Ask) bool {
 	return slices.ContainsFunc(all, func(a query.Ask) bool { return x.field(a.Path) >= 0 && demandsField(&a) })
 }
 
-// sorts says whether the walk has the documents in a sort's order, or in the reverse of
-// it. Fields that have a single value do not count.
+// sorts reports whether the scan provides a sort's order, and whether it must run backward to do so. Fields that are
+// bounded to a single value are ignored.
 func (w *Walk) sorts(s *query.Sort) (ordered, reverse bool) {
 	if s.OnlyNatural() && w.Index.IsOrder() {
 		w.plain, w.by = true, []query.SortField{{Path: api.Natural, Down: s.Natural() < 0}}
@@ -158,7 +160,8 @@ func (w *Walk) sorts(s *query.Sort) (ordered, reverse bool) {
 	return true, reverse
 }
 
-// sortsMerged is sorts for a merge of the walk's ranges, which sets aside fields with a list of values. It sets Merged.
+// sortsMerged is like sorts, for a merge of the scan's ranges, which also ignores leading fields that are bounded to
+// a list of values. It sets Merged.
 func (w *Walk) sortsMerged(s *query.Sort) (ordered, reverse bool) {
 	if len(w.Keys) > maxMerged {
 		return false, false
@@ -172,8 +175,8 @@ func (w *Walk) sortsMerged(s *query.Sort) (ordered, reverse bool) {
 	return false, false
 }
 
-// Behind are the keys of an ordered plan from a sort key on, which the sort made: in the order
-// in which the plan goes through them, unless it merges them.
+// RangesFrom returns the ranges that remain for an ordered plan that resumes at a sort key. They are in scan order,
+// unless the plan merges them.
 func (p *Plan) Behind(key []byte) (keys []index.Range) {
 	switch w := &p.Walks[0]; {
 	case len(key) == 0 || !w.plain:
@@ -191,7 +194,7 @@ func (p *Plan) Behind(key []byte) (keys []index.Range) {
 	return keys
 }
 
-// from returns the keys that an ordered plan has left when it has reached a sort key behind a prefix.
+// from returns the keys that remain for an ordered plan once it has reached a sort key within a prefix.
 func (p *Plan) from(prefix, key []byte) ranges {
 	at := slices.Concat(prefix, key)
 	if !p.Reverse {

@@ -30,14 +30,12 @@ type accumulation struct {
 	isSum bool // its tally is a sumTally
 }
 
-// tally is what an accumulator has seen of one group. It keeps nothing of the
-// evaluator's memory.
+// tally is the state of an accumulator for one group. It retains none of the evaluator's memory.
 type tally interface {
-	// add takes the value of one document; nil: it has none. key is its place in the
-	// accumulator's sort.
+	// add adds the value of one document; nil means that it has none. key is its sort key, if the accumulator sorts.
 	add(e *evaluator, a *Accumulator, v doc.Raw, key []byte) error
-	// state is all of it as a value, for another tally to merge. Where the order of
-	// documents counts, its documents come behind the other's.
+	// state appends the state as a value, for another tally to merge. If order matters, its documents come after
+	// those of the other tally.
 	state(dst []byte) []byte
 	merge(e *evaluator, a *Accumulator, state doc.Raw) error
 	value(dst []byte, e *evaluator, a *Accumulator) []byte
@@ -204,7 +202,7 @@ func parseTop(p *parser, a *Accumulator, v doc.Raw) error {
 	return a.checkN()
 }
 
-// checkN refuses a constant that is no number of documents.
+// checkN rejects a constant that is not a valid number of documents.
 func (a *Accumulator) checkN() error {
 	if a.n == nil || !a.n.isConstant() {
 		return nil
@@ -295,10 +293,10 @@ func ParseAccumulator(name string, v doc.Raw, opts Options) (*Accumulator, error
 	return p.accumulation((*place)(nil).field(name), name, v)
 }
 
-// IsAccumulator says whether there is an accumulator of the name.
+// IsAccumulator reports whether an accumulator has this name.
 func IsAccumulator(name string) bool { return accumulations[name] != nil }
 
-// Sum is what an accumulator has seen. It is for one goroutine.
+// Sum is the running state of an accumulator. It is not safe for concurrent use.
 type Sum struct {
 	of *Accumulator
 	t  tally
@@ -318,13 +316,13 @@ func (s *Sum) Add(ctx context.Context, body doc.Raw) error {
 	return s.of.take(m, s.t)
 }
 
-// IsSmall says that a State is no larger for many documents than for one.
+// IsSmall reports whether the size of a State is independent of the number of documents.
 func (a *Accumulator) IsSmall() bool { return a.op.small }
 
-// State is what was seen, for Merge.
+// State returns the encoded state, for Merge.
 func (s *Sum) State() doc.Raw { return s.t.state(nil) }
 
-// Merge takes the documents of another Sum of the accumulator, which come behind its own.
+// Merge adds the State of another Sum of the accumulator, whose documents come after its own.
 func (s *Sum) Merge(state doc.Raw) error {
 	m := newMatcher(doc.EmptyMap(), doc.Meta{}, &s.of.opts)
 	defer m.done()

@@ -34,7 +34,7 @@ type allowance struct {
 	linear    int // bytes of programs that Go's engine may still compile
 
 	stored  bool // see Options.Stored
-	bytes   int  // that the parsers have asked for
+	bytes   int  // requested by the parsers so far
 	charged int  // to parsedQueries
 
 	comparesText bool // see Options.ComparesText

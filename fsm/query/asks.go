@@ -9,18 +9,19 @@ import (
 	"github.com/impossibledb/idb/fsm/geo"
 )
 
-// Ask is what a filter asks of a document, as far as indexes can help with it. A
-// document that matches the filter satisfies it; the reverse does not hold.
+// Predicate is the part of a filter that indexes can serve. Every document that matches the filter satisfies it; the
+// reverse does not hold.
 type Ask struct {
 	Kind AskKind
-	Path string    // of a comparison, as an index has it (indexed)
-	In   []doc.Raw // what the path is compared with: one value, but for AskIn
-	Of   []Ask     // of AskAll and AskAny; of AskNot, the comparison that it negates
-	// Loose says of AskType that the filter also tests the value, as $mod does.
+	Path string    // of a comparison, as an index definition writes it (path.indexed)
+	In   []doc.Raw // the operands: one value, except for PredIn
+	Of   []Ask     // the children of PredAnd and PredOr; for PredNot, the negated comparison
+	// Loose is set on a PredType if the filter also tests the value, as $mod does.
 	Loose bool
 	// Element is shared by the comparisons of one $elemMatch; nil: the comparison is in none.
 	Element *Element
-	// Region is that of a geospatial condition on RegionPath. Its Kind is AskNothing: only geospatial indexes serve it.
+	// Region is that of a geospatial condition on RegionPath. Its Kind is PredNone, because only geospatial indexes
+	// serve it.
 	Region     *geo.Region
 	RegionPath string
 }
@@ -31,28 +32,28 @@ type Element struct {
 	Paths []string // of the comparisons
 }
 
-// AskKind is what an Ask is.
+// PredicateKind is the operator of a Predicate.
 type AskKind uint8
 
 // The kinds.
 const (
-	AskNothing AskKind = iota // an index cannot help
+	AskNothing AskKind = iota // no index can serve the condition
 	AskAll                    // all of Of hold
-	AskAny                    // one of them does
+	AskAny                    // at least one of Of holds
 	AskEqual
 	AskLess
 	AskLessOrEqual
 	AskGreater
 	AskGreaterOrEqual
 	AskIn     // the path has one of the values
-	AskExists // the path leads somewhere
-	AskPrefix // a string there begins with the value, or a regular expression is there
+	AskExists // the path exists
+	AskPrefix // the path has a string that begins with the value, or a regular expression
 	AskType   // the path has a value of one of the named types
 	AskNot    // no value of the path satisfies Of[0]; with an Element, that element does not
 )
 
-// Ask is what the filter asks. whole says that nothing else is asked: a document that
-// satisfies it matches, if the path meets no array.
+// Predicate returns the filter's predicate. whole is set if the filter has no further conditions: a document that
+// satisfies the predicate then matches, provided that the path meets no array.
 func (f *Filter) Ask() (ask Ask, whole bool) {
 	if f.opts.collator != nil {
 		return Ask{}, false // strings that are not equal may match
@@ -60,8 +61,8 @@ func (f *Filter) Ask() (ask Ask, whole bool) {
 	return f.root.ask()
 }
 
-// AskCollated is Ask of a filter with a collation: strings in it are keys of the order that
-// the filter has (package collation), as an index with the same collation has them.
+// CollatedPredicate is Predicate for a filter with a collation. Its strings are the filter's collation keys (package
+// collation), as in an index with the same collation.
 func (f *Filter) AskCollated() (ask Ask, whole bool) { return f.root.ask() }
 
 var askKinds = map[op]AskKind{
@@ -111,8 +112,8 @@ func (n *node) ask() (ask Ask, whole bool) {
 	return n.askLeaf()
 }
 
-// askElement is what an $elemMatch asks of the paths in an array, which lies below prefix. It leaves
-// out null, and paths with numbers: an index looks into other elements for those.
+// elementPredicate returns the predicate of an $elemMatch on an array that lies below prefix. It omits null and paths
+// with numbers, because the index keys for those come from other elements.
 func (n *node) askElement(prefix string) Ask {
 	ask := Ask{Kind: AskAll}
 	array, ok := n.path.indexedBelow(prefix)
@@ -157,7 +158,7 @@ func (n *node) askElement(prefix string) Ask {
 	return ask
 }
 
-// askNegated is ask of the negation of a comparison.
+// negatedPredicate returns the predicate for the negation of a comparison.
 func (n *node) askNegated() (ask Ask, whole bool) {
 	of, whole := n.askLeaf()
 	if of.Kind == AskNothing || of.Kind == AskPrefix || of.Kind == AskType {
@@ -175,7 +176,7 @@ func isUnbounded(v doc.Raw) bool {
 	return kind == doc.KindNull || kind == doc.KindMinKey || kind == doc.KindMaxKey || kind == doc.KindArray
 }
 
-// indexedBelow is the path below a prefix, as an index has it. ok is false if it has a number.
+// indexedBelow returns the path below a prefix, as an index definition writes it. ok is false if it has a number.
 func (p *path) indexedBelow(prefix string) (text string, ok bool) {
 	switch {
 	case len(p.names) == 0:
@@ -188,8 +189,8 @@ func (p *path) indexedBelow(prefix string) (text string, ok bool) {
 	return prefix + "." + p.text, true
 }
 
-// indexed is the path as the definition of an index has it, where a document's own _version is
-// $_version. ok is false for metadata that no index has.
+// indexed returns the path as an index definition writes it, where a document's own _version is $_version. ok is
+// false for metadata that no index has.
 func (p *path) indexed() (text string, ok bool) {
 	if p.kept != keptNothing {
 		return p.text, p.kept == keptID || p.isTime()
@@ -221,7 +222,7 @@ func typesNamed(names ...string) (types uint32) {
 	return types
 }
 
-// askLeaf is ask of a comparison. One of an element itself has no path.
+// leafPredicate returns the predicate of a comparison. That of a comparison of an array element itself has no path.
 func (n *node) askLeaf() (ask Ask, whole bool) {
 	kind, types := askKinds[n.op], n.types
 	if n.op == opRegex && len(n.re.prefix) > 0 {
@@ -267,8 +268,8 @@ type SortField struct {
 	Down bool
 }
 
-// Fields are what the sort orders by. ok is false if that is more than documents' own
-// values as they are stored: an index does not have this order.
+// Fields returns the fields of the sort. ok is false if it orders by anything but the documents' stored values, so
+// that no index can provide the order.
 func (s *Sort) Fields() (fields []SortField, ok bool) { return s.FieldsIn(nil) }
 
 // FieldsIn is Fields for an index with a collation, which must be the sort's.

@@ -69,7 +69,7 @@ func (m *matcher) branches(t *branchTable, object doc.Raw) []*node {
 	return t.byValues[string(key)]
 }
 
-// Tests is about how many tests the filter makes of a document that does not match.
+// Tests estimates how many tests the filter applies to a document that does not match.
 func (f *Filter) Tests() int { return f.root.tests() }
 
 func (n *node) tests() (sum int) {

@@ -7,15 +7,15 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// An index's entry tells the values of some fields, though not whether a field that is null
-// is there at all, and not whether a number is written as 1 or as 1.0. What follows says
-// which fields a part of a query looks at, and that it needs to know no more of them.
+// An index key preserves the values of some fields, but does not distinguish null from a missing field, or 1 from
+// 1.0. The functions in this file return the fields that a part of a query reads, provided that it does not depend on
+// those distinctions.
 
-// sameForEqual are the tests with one answer for all values that are equal, a missing one
-// and null among them.
+// equalityPreserving lists the tests that have the same result for all equal values, including null and a missing
+// value.
 var sameForEqual = map[op]bool{opEq: true, opLt: true, opLte: true, opGt: true, opGte: true, opIn: true, opRegex: true, opMod: true}
 
-// Paths are the fields that the filter looks at, _id left out.
+// Paths returns the fields that the filter reads, except _id. ok is false if index keys cannot evaluate the filter.
 func (f *Filter) Paths() (paths []string, ok bool) {
 	if f.opts.collator != nil {
 		return nil, false
@@ -43,8 +43,8 @@ func (n *node) paths(all []string) ([]string, bool) {
 	return append(all, n.path.text), true
 }
 
-// Paths are the fields that the projection shows as they are, _id left out. ok is false if
-// it shows anything else.
+// Paths returns the fields that the projection includes unchanged, except _id. ok is false if it returns anything
+// else.
 func (p *Projection) Paths() (paths []string, ok bool) {
 	if p.exclude || p.stage || p.sets || p.Positional() {
 		return nil, false
@@ -55,7 +55,7 @@ func (p *Projection) Paths() (paths []string, ok bool) {
 			switch {
 			case before == "" && kid.name == doc.FieldID && (kid.treat == treatInclude || kid.treat == treatExclude):
 			case before == "" && strings.HasPrefix(kid.name, "_"), strings.HasPrefix(kid.name, "$"):
-				return false // of the database, perhaps
+				return false // it may be a system field
 			case kid.treat == treatInclude:
 				paths = append(paths, before+kid.name)
 			case kid.treat != treatInside || !walk(kid, before+kid.name+"."):
@@ -68,12 +68,12 @@ func (p *Projection) Paths() (paths []string, ok bool) {
 	return paths, ok
 }
 
-// Path is the field whose values are wanted. ok is false for one that the database keeps.
+// Path returns the field whose distinct values are requested. ok is false for a system field, or with a collation.
 func (v *Values) Path() (path string, ok bool) {
 	return v.path.text, v.path.kept == keptNothing && v.opts.collator == nil
 }
 
-// IDPrefix is what the IDs of all documents that match begin with; empty: nothing is known.
+// IDPrefix returns a prefix of the IDs of all matching documents. It may be empty.
 func (f *Filter) IDPrefix() string {
 	if f.opts.collator != nil {
 		return ""
@@ -106,7 +106,7 @@ func (f *Filter) IDPrefix() string {
 			}
 		}
 	}
-	same := 0 // whatever lies between two strings begins as both do
+	same := 0 // a string between two others has their common prefix
 	for same < min(len(from), len(to)) && from[same] == to[same] {
 		same++
 	}

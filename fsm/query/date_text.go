@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// checkFormat refuses what stands behind a % and means nothing.
+// checkFormat rejects an unknown specifier after a %.
 func checkFormat(x *expr, format, known string) error {
 	for i := 0; i < len(format); i++ {
 		if format[i] != '%' {
@@ -91,7 +91,7 @@ func formatDate(x *expr, t time.Time, format string) (string, error) {
 	return string(out), nil
 }
 
-// errDate says why a text is no date.
+// errDate is the reason why a text is not a date.
 type errDate string
 
 func (e errDate) Error() string { return string(e) }
@@ -109,7 +109,7 @@ var weekDate = regexp.MustCompile(`^(\d{4})-?W(0[1-9]|[1-4]\d|5[0-3])(?:-?([0-7]
 
 var clockLayouts = []string{"", "15:04:05", "15:04", "150405", "1504", "3:04pm", "3:04 pm", "3:04:05pm", "3:04:05 pm", "3pm", "3 pm"}
 
-// readDate reads a date, a time behind it if there is one, and a time zone.
+// readDate parses a date, an optional time after it, and a time zone.
 func readDate(text string, loc *time.Location) (t time.Time, hasZone bool, err error) {
 	rest := strings.Trim(text, " \t\n\x00\u00a0")
 	rest = strings.Join(strings.FieldsFunc(rest, func(r rune) bool { return r == ' ' || r == '\t' }), " ")

@@ -46,7 +46,7 @@ func intPower(base, exponent int64) float64 {
 	return f
 }
 
-// wide has room for digits that are rounded away at the end.
+// wide has guard digits, which are rounded away at the end.
 var wide = apd.Context{Precision: 45, MaxExponent: apd.MaxExponent, MinExponent: apd.MinExponent, Rounding: apd.RoundHalfEven}
 
 func decimalPower(a, b number) *apd.Decimal {
@@ -93,7 +93,7 @@ func decimalLogarithm(z, x *apd.Decimal, log func(z, x *apd.Decimal) (apd.Condit
 	return err
 }
 
-// shorten takes away zeros at the end, up to an exponent.
+// shorten removes trailing zeros, up to an exponent.
 func shorten(d *apd.Decimal, exp int32) {
 	if d.Form != apd.Finite {
 		return

@@ -49,7 +49,7 @@ func (e *evaluator) from(array doc.Raw, i int) doc.Raw {
 	return array[skipValues(array, at, i):]
 }
 
-// skipValues is the offset behind n values.
+// skipValues returns the offset after n values.
 func skipValues(b []byte, at, n int) int {
 	for range n {
 		at += doc.Size(b[at:])

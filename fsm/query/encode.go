@@ -9,7 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// What a reader says of bytes that are no query.
+// Errors of decoding a query.
 var (
 	// ErrNewer: written by a later build. Upgrade this node.
 	ErrNewer = errors.New("query: written by a newer version")
@@ -17,11 +17,11 @@ var (
 	ErrDamaged = errors.New("query: damaged")
 )
 
-// A query on its way to another node:
+// The encoding of a query between nodes:
 //
 //	version u8 | kind u8 | flags u8 | now, Unix milliseconds i64 | query | variables | collation | token | array filters
 //
-// The last five are canonical values; of four of them a flag says whether they are there.
+// The last five are canonical values. Four of them are optional, each with a flag.
 const (
 	encodingVersion = 1
 	encodingHead    = 11
@@ -75,7 +75,7 @@ func readAs[T any](b []byte, kind byte, parse func(doc.Raw, Options) (*T, error)
 	return parse(raw, opts)
 }
 
-// readQuery takes one apart, whose documents lie inside b. arrays are an update's array filters.
+// readQuery decodes a query, whose documents refer to b. arrays are an update's array filters.
 func readQuery(b []byte, kind byte) (raw, arrays doc.Raw, flags byte, opts Options, err error) {
 	damaged := func(why string) (raw, arrays doc.Raw, flags byte, opts Options, err error) {
 		return nil, nil, 0, Options{}, fmt.Errorf("%w: %s", ErrDamaged, why)

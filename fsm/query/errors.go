@@ -10,13 +10,13 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// Error is a refusal. Its code is one of
+// Error is the rejection of a query. Its code is one of
 //
-//	CodeBadQuery     the query is wrong for any document
-//	CodeQueryFailed  it does not fit a document that it met
+//	CodeBadQuery     the query is invalid for any document
+//	CodeQueryFailed  it failed on a document that it examined
 //	CodeNotLive      its result cannot be kept up to date (Options.Deterministic)
 //
-// or, of an update whose result cannot be stored, CodeDocumentTooLarge or CodeTooDeep.
+// or, for an update whose result cannot be stored, CodeDocumentTooLarge or CodeTooDeep.
 type Error struct {
 	Code api.Code
 	// Mongo is the number that MongoDB gives the same error; 0 if it has none.
@@ -63,7 +63,7 @@ const (
 	codeMemory           = 146
 )
 
-// place is where in a query the parser is, from the inside out.
+// queryPath is the parser's position in a query, for error messages. It is linked from the innermost name outward.
 type place struct {
 	up    *place
 	name  string

@@ -9,9 +9,8 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 )
 
-// evaluator computes expressions for one document. A value that is missing is nil.
-// Values that it makes are good until it begins anew. Every allocation that can be
-// large is charged to its meter first (limits.go).
+// evaluator computes expressions for one document. A missing value is nil. The values that it computes are valid
+// until it is reset. Every allocation that can be large is charged to its meter first (limits.go).
 type evaluator struct {
 	meter
 	m    *matcher // nil: there is no document, and none is needed
@@ -86,7 +85,7 @@ func (e *evaluator) bool(b bool) doc.Raw {
 	return no
 }
 
-// array makes an array; what is missing becomes null.
+// array builds an array; a missing item becomes null.
 func (e *evaluator) array(items []doc.Raw) doc.Raw {
 	size := headBytes
 	for _, v := range items {
@@ -107,7 +106,7 @@ func appendArray(dst []byte, items []doc.Raw) []byte {
 	return dst
 }
 
-// object makes a map; what is missing is left out.
+// object builds an object; a missing value is omitted.
 func (e *evaluator) object(names []string, values []doc.Raw) doc.Raw {
 	n, size := 0, headBytes
 	for i, v := range values {
@@ -247,7 +246,7 @@ func (x *expr) decidedByNull(first []doc.Raw) bool {
 	return dateParts[x.op.name] != nil && nullish(first[0])
 }
 
-// checkString refuses a string that no document can hold.
+// checkString rejects a string that no document can hold.
 func checkString(x *expr, v doc.Raw) error {
 	if len(v) > maxString && v.Kind() == doc.KindString {
 		if text, _ := v.Text(); len(text) >= maxString {

@@ -16,7 +16,7 @@ type Expression struct {
 	opts Options
 }
 
-// shape is what a part of an expression is.
+// shape is the kind of an expression node.
 type shape uint8
 
 const (
@@ -131,7 +131,7 @@ func (d *Descent) Eval(ctx context.Context, root, current doc.Raw) (doc.Raw, err
 	return bytes.Clone(v), err
 }
 
-// isLiteral says that a value means itself as an expression.
+// isLiteral reports whether a value evaluates to itself as an expression.
 func isLiteral(v doc.Raw, depth int) bool {
 	switch v.Kind() {
 	case doc.KindString:
@@ -397,7 +397,8 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 	return p.fold(x)
 }
 
-// members are the keys of what a constant array has; nil: it is short, too long, or no constant.
+// members returns the keys of a constant array's elements. It returns nil if the array is short, too long, or not
+// constant.
 func (p *parser) members(x *expr) map[string]struct{} {
 	const short = 16
 	if !x.isConstant() || x.value.Kind() != doc.KindArray || x.value.Len() < short {

@@ -9,8 +9,7 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 )
 
-// Filter says which documents are meant. It is read only and safe for concurrent
-// use; it refers to the bytes it was parsed from.
+// Filter is a parsed filter. It is read only and safe for concurrent use; it refers to the bytes it was parsed from.
 type Filter struct {
 	root *node
 	raw  doc.Raw
@@ -20,7 +19,7 @@ type Filter struct {
 	geospatial bool
 }
 
-// op is what a node does. The order is that in which MongoDB looks at conditions.
+// op is the operator of a node. The order is that in which MongoDB evaluates conditions.
 type op uint8
 
 const (
@@ -61,7 +60,7 @@ type node struct {
 	op   op
 	path path // of a leaf; without names inside an opElemValue
 	kids []*node
-	// placed: an $or that says which element of an array matched.
+	// placed is set on an $or that records which array element matched.
 	placed bool
 	dated  bool    // an $or that withDates has made
 	value  doc.Raw // what to compare with
@@ -116,11 +115,11 @@ func ParseFilterJSON(text []byte, opts Options) (*Filter, error) {
 // Raw is the document that the filter was parsed from.
 func (f *Filter) Raw() doc.Raw { return f.raw }
 
-// All says that every document matches.
+// All reports whether every document matches.
 func (f *Filter) All() bool { return f.root.op == opAnd && len(f.root.kids) == 0 }
 
-// IDs are values of _id, if only documents that have one of them can match. They
-// may be looked up; the filter says whether they match.
+// IDs returns values of _id, if only documents with one of them can match. The caller may look them up, but must
+// still apply the filter.
 func (f *Filter) IDs() (ids []doc.Raw, ok bool) {
 	if ids, ok = f.root.ids(); f.opts.collator != nil && slices.ContainsFunc(ids, collation.HasText) {
 		return nil, false // strings that are not equal may match
@@ -177,9 +176,8 @@ func (p *parser) filter(at *place, raw doc.Raw, depth int) (*node, error) {
 	return simplify(all), nil
 }
 
-// simplify takes away an $and or $or around a single condition, and puts
-// conditions in the order in which MongoDB looks at them: the last one that meets
-// an array decides which element a positional $ means. So does an $or only where it
+// simplify removes an $and or $or around a single condition, and sorts conditions in MongoDB's order of evaluation,
+// because the last one that meets an array decides which element a positional $ means. An $or decides that only if it
 // is a list of values for one field.
 func simplify(n *node) *node {
 	if len(n.kids) == 1 && (n.op == opAnd || n.op == opOr) {
@@ -194,8 +192,8 @@ func simplify(n *node) *node {
 	return n
 }
 
-// condition reads one field of a filter: an operator without a path, or a path
-// and what is asked of it. nil: it asks nothing.
+// condition parses one field of a filter: an operator without a path, or a path and its conditions. It returns nil if
+// the field imposes no condition.
 func (p *parser) condition(at *place, name string, v doc.Raw, depth int) (*node, error) {
 	if name == "" || name[0] != '$' {
 		return p.field(at, name, v, depth)
@@ -273,7 +271,7 @@ func (p *parser) logical(at *place, name string, v doc.Raw, depth int) (*node, e
 	return n, nil
 }
 
-// field reads what is asked of a path.
+// field parses the conditions on a path.
 func (p *parser) field(at *place, name string, v doc.Raw, depth int) (*node, error) {
 	where, err := p.parsePath(at, name)
 	if err != nil {
@@ -296,8 +294,8 @@ func (p *parser) plain(at *place, where path, v doc.Raw) (*node, error) {
 // IsOperators reports whether a filter would take a value for a document of operators.
 func IsOperators(v doc.Raw) bool { return isOperators(v, false) }
 
-// isOperators says whether a value is a document of operators. A reference of
-// MongoDB ({"$ref": …, "$id": …}) is a value; loose: also with $id alone.
+// isOperators reports whether a value is a document of operators. A MongoDB DBRef ({"$ref": …, "$id": …}) is a value.
+// If loose is set, so is a document with any one field of a DBRef.
 func isOperators(v doc.Raw, loose bool) bool {
 	if v.Kind() != doc.KindMap {
 		return false

@@ -53,7 +53,7 @@ func (t *geoTest) holdsAt(m *matcher, v doc.Raw) bool {
 	return t.holds(v)
 }
 
-// askRegion is what a geospatial condition asks of an index by a path.
+// regionPredicate returns the predicate of a geospatial condition on a path.
 func (n *node) askRegion(path string, indexed bool) Ask {
 	if !indexed || n.geo.region == nil {
 		return Ask{}

@@ -8,8 +8,8 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Grouping is what a $group says: an expression that tells groups apart, and fields that
-// are computed from each group's documents. It is read only and safe for concurrent use.
+// Grouping is a parsed $group: the expression for the group key, and the fields that are computed from each group's
+// documents. It is read only and safe for concurrent use.
 type Grouping struct {
 	id     *expr
 	names  []string
@@ -64,7 +64,7 @@ func (p *parser) grouping(raw doc.Raw) (_ *Grouping, err error) {
 	return g, nil
 }
 
-// groupID reads what tells groups apart.
+// groupID parses the group key.
 func (p *parser) groupID(at *place, v doc.Raw) (*expr, error) {
 	if v.Kind() == doc.KindMap && v.Len() > 0 && firstName(v)[:min(1, len(firstName(v)))] != "$" {
 		for it := v.Iter(); it.Next(); {
@@ -90,7 +90,7 @@ func (g *Grouping) WithFirstKey() *Grouping {
 	return &ordered
 }
 
-// Ordered says that the order of the documents makes a difference.
+// Ordered reports whether the result depends on the order of the documents.
 func (g *Grouping) Ordered() bool {
 	return g.firstKey || slices.ContainsFunc(g.fields, func(a *Accumulator) bool {
 		switch a.op.name {
@@ -358,8 +358,7 @@ func PartialKey(partial doc.Raw) []byte {
 	return key
 }
 
-// Merge takes a group of another gathering, whose documents come behind those that are
-// here already.
+// Merge adds a partial group from another Groups, whose documents come after those that were already added.
 func (g *Groups) Merge(partial doc.Raw) error {
 	g.drain()
 	if partial.Kind() != doc.KindArray || partial.Len() != 2+len(g.by.fields) {

@@ -6,7 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// list is what $in compares with.
+// list is the operand of $in.
 type list struct {
 	values   []doc.Raw // in the order of Compare
 	patterns []*pattern
@@ -86,7 +86,7 @@ var typeNames = []struct {
 	{"timestamp", 17, doc.KindMongoTime}, {"long", 18, doc.KindInt}, {"decimal", 19, doc.KindDecimal}, {"minKey", -1, doc.KindMinKey}, {"maxKey", 127, doc.KindMaxKey},
 }
 
-// typeOf is the place of a value's type in typeNames.
+// typeOf returns the index of a value's type in typeNames.
 func typeOf(v doc.Raw) int {
 	kind := v.Kind()
 	for i := range typeNames {
@@ -172,7 +172,7 @@ func oneType(at *place, v doc.Raw) (uint32, error) {
 	return 0, at.bad(codeBadValue, "%s is the number of no type", show(v))
 }
 
-// bitMask is what the bit operators look at.
+// bitMask is the operand of the bit operators.
 type bitMask struct {
 	mask      uint64 // of the bits 0 to 63
 	positions []int  // in ascending order, each once

@@ -131,7 +131,7 @@ const (
 // headBytes is the largest head of an array, a map or a string.
 const headBytes = 5
 
-// alloc returns an empty slice with room for a value of up to n bytes; nil: the evaluation has failed.
+// alloc returns an empty slice with capacity for a value of up to n bytes, or nil if the evaluation has failed.
 func (e *evaluator) alloc(n int) []byte {
 	if !e.charge(n) {
 		return nil
@@ -162,7 +162,7 @@ func (e *evaluator) release(m mark) {
 
 // arrayBuilder makes an array whose size is not known in advance.
 type arrayBuilder struct {
-	b []byte // headBytes of room, and the elements
+	b []byte // headBytes reserved for the header, then the elements
 	n int
 }
 

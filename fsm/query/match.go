@@ -16,7 +16,7 @@ type matcher struct {
 	ranked  doc.Raw // the $meta values; nil: the document has none
 	foreign bool
 	scratch []byte  // what the database keeps, as a value
-	shown   doc.Raw // the whole document, once something asked for it
+	shown   doc.Raw // the whole document, built on first use
 	whole   []byte  // memory for shown
 	pairs   []pair  // memory of a projector
 	eval    evaluator
@@ -35,7 +35,7 @@ func newMatcher(body doc.Raw, meta doc.Meta, opts *Options) *matcher {
 	return m
 }
 
-// next goes on to a document.
+// next advances to a document.
 func (m *matcher) next(body doc.Raw, meta *doc.Meta, opts *Options) {
 	m.body, m.shown, m.err, m.foreign, m.position = body, nil, nil, opts.Foreign, -1
 	if m.ranked = MetaValues(body); m.ranked != nil {
@@ -70,16 +70,15 @@ func (m *matcher) keepPairs(pairs []pair) {
 	m.pairs = pairs[:0]
 }
 
-// Match says whether a document matches: its body, and what the database keeps
-// beside it. Without an ID in meta, body is the whole document. An error is one of
-// an expression that does not fit this document.
+// Match reports whether a document matches, given its body and its metadata. Without an ID in meta, body is the whole
+// document. An error comes from an expression that fails on this document.
 func (f *Filter) Match(body doc.Raw, meta doc.Meta) (bool, error) {
 	ok, _, err := f.MatchAt(body, meta)
 	return ok, err
 }
 
-// MatchAt also answers the index of the array's element that matched, which the
-// positional projection and updates use; -1 if no condition met an array.
+// MatchAt also returns the index of the array element that matched, which the positional projection and updates use.
+// It is -1 if no condition met an array.
 func (f *Filter) MatchAt(body doc.Raw, meta doc.Meta) (ok bool, position int, err error) {
 	return f.MatchContext(context.Background(), body, meta)
 }
@@ -108,8 +107,7 @@ func (m *matcher) failure() error {
 	return m.err
 }
 
-// kept is a value that the database keeps beside the body. It is valid until the
-// next call.
+// kept returns the value of a system field. It is valid until the next call.
 func (m *matcher) kept(which kept) (doc.Raw, bool) {
 	whole := m.meta.ID == ""
 	switch which {
@@ -143,7 +141,7 @@ func (m *matcher) kept(which kept) (doc.Raw, bool) {
 	}
 }
 
-// document is the whole document as people see it.
+// document returns the whole document as clients see it.
 func (m *matcher) document() doc.Raw {
 	switch {
 	case m.shown != nil:
@@ -159,8 +157,7 @@ func (m *matcher) document() doc.Raw {
 	return m.shown
 }
 
-// match says whether a node holds for v, which is the document or, inside
-// $elemMatch, an element.
+// match reports whether a node holds for v, which is the document or, inside $elemMatch, an element.
 func (m *matcher) match(n *node, v doc.Raw) bool {
 	switch n.op {
 	case opAnd:
@@ -228,9 +225,8 @@ func (m *matcher) match(n *node, v doc.Raw) bool {
 	return ok
 }
 
-// follow tests what the names of the path from part on lead to in a map. A name
-// that is a number also leads into an array, where v is one: an element that
-// $elemMatch looks at.
+// follow tests the values to which the path leads in an object, from part on. If v is an array (an element that
+// $elemMatch tests), a name that is a number also leads into it.
 func (m *matcher) follow(n *node, v doc.Raw, part int) bool {
 	last := len(n.path.names) - 1
 	for ; ; part++ {
@@ -302,7 +298,7 @@ func (m *matcher) followArray(n *node, array doc.Raw, part int) bool {
 	return false
 }
 
-// test puts a leaf's question to one value; nil is one that is missing.
+// test applies a leaf's test to one value; nil is a missing value.
 func (m *matcher) test(n *node, v doc.Raw) bool {
 	switch n.op {
 	case opEq:

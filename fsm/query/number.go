@@ -104,7 +104,7 @@ func (e *evaluator) number(n number) doc.Raw {
 	return e.since(start)
 }
 
-// nullish says whether a value is null or missing: most operators then answer null.
+// nullish reports whether a value is null or missing. Most operators then return null.
 func nullish(v doc.Raw) bool { return classOf(v) <= classNull }
 
 func anyNullish(args []doc.Raw) bool {

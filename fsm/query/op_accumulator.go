@@ -30,8 +30,8 @@ func init() {
 	})
 }
 
-// spread are the values that an accumulator looks at: those of the only argument,
-// if that is an array.
+// spread yields the input values of an accumulator: the elements of its only argument if that is an array, and
+// otherwise its arguments.
 func spread(args []doc.Raw) iter.Seq[doc.Raw] {
 	return func(yield func(doc.Raw) bool) {
 		if len(args) == 1 && args[0].Kind() == doc.KindArray {
@@ -75,7 +75,7 @@ func opExtreme(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 }
 
 func opStdDev(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	n, mean, squares := 0.0, 0.0, 0.0 // Welford's way
+	n, mean, squares := 0.0, 0.0, 0.0 // Welford's algorithm
 	for v := range spread(args) {
 		if value, ok := numberOf(v); ok {
 			n++

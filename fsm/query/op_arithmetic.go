@@ -431,8 +431,7 @@ func opAbs(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return args[0], nil
 }
 
-// unary is an operator of one number, which answers a double or a decimal. check
-// may answer for it.
+// unary defines an operator of one number, which returns a double or a decimal. check may supply the result instead.
 func unary(name string, check func(e *evaluator, x *expr, v doc.Raw, n number) (doc.Raw, error), float func(float64) float64, decimal func(z, x *apd.Decimal) error) operator {
 	return operator{name: name, min: 1, max: 1, run: func(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		v := args[0]
@@ -470,7 +469,7 @@ func keepInts(_ *evaluator, _ *expr, v doc.Raw, n number) (doc.Raw, error) {
 	return nil, nil
 }
 
-// positive refuses numbers below 0, and 0 unless it is allowed.
+// positive rejects negative numbers, and 0 unless orZero is set.
 func positive(code int32, orZero bool) func(*evaluator, *expr, doc.Raw, number) (doc.Raw, error) {
 	return func(_ *evaluator, x *expr, v doc.Raw, _ number) (doc.Raw, error) {
 		if isNaN(v) && !orZero { // of logarithms it is a double, whatever the type was

@@ -91,7 +91,7 @@ func parseGetField(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 	return x, checkFieldName(at.field("field"), x.args[0], 3041704)
 }
 
-// checkFieldName refuses a constant that is no string.
+// checkFieldName rejects a constant that is not a string.
 func checkFieldName(at *place, x *expr, code int32) error {
 	if x.shape == shapeValue && x.value.Kind() != doc.KindString {
 		return at.bad(code, "the name of a field is a string, not %s", phrase(x.value))

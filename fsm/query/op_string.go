@@ -376,7 +376,7 @@ func parseTrim(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: 50696, unknown: 50694, list: []parameter{{"input", 50695}, {"chars", 0}}})
 }
 
-// What $trim takes away unless it is told otherwise.
+// spaces are the characters that $trim removes by default.
 const spaces = "\x00 \t\n\v\f\r\u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a"
 
 func opTrim(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
@@ -448,7 +448,8 @@ func parseRegexCall(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 	return x, nil
 }
 
-// callPattern makes the pattern of a call; nil: the answer is that of null.
+// callPattern compiles the pattern of a call. A nil pattern means that the operator returns its result for a null
+// input.
 func callPattern(at *place, regex, options doc.Raw, a *allowance) (*pattern, error) {
 	text, ok := regex.Str()
 	var own doc.Regex
@@ -553,7 +554,7 @@ func opRegexCall(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return all.array(), nil
 }
 
-// found is one match with its place, counted in characters, and its groups.
+// found returns one match with its position, counted in characters, and its groups.
 func (e *evaluator) found(text string, at []int, index int) doc.Raw {
 	captures := make([]doc.Raw, 0, len(at)/2-1)
 	for i := 2; i < len(at); i += 2 {

@@ -38,7 +38,7 @@ func parseRand(_ *parser, at *place, v doc.Raw, _ int) (*expr, error) {
 	return &expr{shape: shapeCall}, nil
 }
 
-// conversion is what to make of a value.
+// conversion is the target of a type conversion.
 type conversion struct {
 	to        string
 	subtype   int64
@@ -179,7 +179,7 @@ func (e *evaluator) convertArguments(x *expr, args *[7]doc.Raw) (doc.Raw, error)
 	return v, err
 }
 
-// convert makes a value of another type of one that is not null.
+// convert converts a value that is not null to another type.
 func (e *evaluator) convert(x *expr, v doc.Raw, c conversion) (doc.Raw, error) {
 	fail := func(why string) (doc.Raw, error) {
 		return nil, x.at.failed(codeConversionFailed, "%s cannot become %s: %s", showOr(v), c.to, why)

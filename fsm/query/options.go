@@ -7,7 +7,7 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 )
 
-// Bounds of a query. Past them parsing answers CodeBadQuery.
+// Limits of a query. Parsing returns CodeBadQuery if one is exceeded.
 const (
 	maxDepth   = 100       // operators and documents within each other
 	maxNodes   = 100_000   // operators and fields, all together
@@ -16,13 +16,13 @@ const (
 	maxParts   = 200       // names in a path
 )
 
-// Options are what a query means beside its own text. Who sends a query to other
-// nodes fixes them once, so that all see the same.
+// Options are the settings that affect the meaning of a query. The node that sends a query to others fixes them once,
+// so that all nodes use the same.
 type Options struct {
-	// Foreign says that documents are seen as MongoDB's clients see them: _version,
-	// _createdAt and _updatedAt are fields of their own, not the database's.
+	// Foreign presents documents as MongoDB's clients see them: _version, _createdAt and _updatedAt are ordinary
+	// fields, not system fields.
 	Foreign bool
-	// Now is $$NOW. Zero: expressions that use it are refused.
+	// Now is $$NOW. If it is zero, expressions that use it are rejected.
 	Now time.Time
 	// Let has the variables that expressions find as $$name; nil: none.
 	Let doc.Raw
@@ -57,8 +57,8 @@ type parser struct {
 	// noExpr: the filter is one of an update, for an array's elements.
 	noExpr bool
 	text   *Text // of a filter
-	// late is above 0 in arguments that may never be computed: what is wrong with
-	// their constants is no error until they are.
+	// late is above 0 in arguments that may never be evaluated. An invalid constant there is an error only if they
+	// are.
 	late int
 	// unwound are the paths that the first variables stand for. needsRow: an expression cannot be
 	// computed from those variables. See unwind.go.
@@ -80,7 +80,7 @@ func newParser(opts Options) (*parser, error) {
 
 func newStoredParser() *parser { return &parser{Options: Options{Stored: true}.Shared()} }
 
-// collated is a constant as what it is compared with (see evaluator.collated).
+// collated returns a constant in the form in which it is compared (see evaluator.collated).
 func (p *parser) collated(v doc.Raw) doc.Raw {
 	e := evaluator{collator: p.collator}
 	return e.collated(v)

@@ -14,7 +14,7 @@ type path struct {
 	kept  kept  // what the database keeps under the first name
 }
 
-// kept is a value that the database keeps beside a document's body.
+// kept identifies a system field, which the database stores outside a document's body.
 type kept uint8
 
 const (
@@ -52,8 +52,8 @@ func (p *parser) parsePath(at *place, text string) (path, error) {
 // IsDBRefField reports whether a name is $ref, $id or $db. Paths may have these, although they begin with $.
 func IsDBRefField(name string) bool { return name == "$ref" || name == "$id" || name == "$db" }
 
-// keptName says which value of the database a name at the top of a document
-// means. A document's own field of such a name is written as $_version.
+// keptName resolves a top-level name to a system field, if it is one. A document's own field of such a name is
+// written as $_version.
 func (p *parser) keptName(name string) (string, kept) {
 	switch {
 	case name == doc.FieldID:

@@ -7,8 +7,8 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Projection says which fields of a document are shown, and makes new ones. It is
-// read only and safe for concurrent use.
+// Projection selects the fields of a document that are returned, and computes new ones. It is read only and safe for
+// concurrent use.
 type Projection struct {
 	root     *shown
 	exclude  bool // fields that are not named are kept
@@ -22,7 +22,7 @@ type Projection struct {
 	showsID  bool // of a plain one
 }
 
-// treatment is what becomes of a field.
+// treatment is what a projection does with a field.
 type treatment uint8
 
 const (
@@ -59,7 +59,7 @@ func ParseStage(raw doc.Raw, opts Options) (*Projection, error) {
 	return parseProjection(nil, raw, opts, true)
 }
 
-// Excludes says that fields that are not named are kept.
+// Excludes reports whether the projection keeps the fields that it does not name.
 func (p *Projection) Excludes() bool { return p.exclude }
 
 // ParseSet reads the fields of a pipeline's $set (also called $addFields): every

@@ -1,8 +1,7 @@
 package query
 
-// What follows says which fields a part of a query reads, _id among them. A document with only
-// these fields gives the same answer as the whole one. ok is false if the part reads the whole
-// document, or what the database keeps beside it.
+// The Reads methods return the fields that a part of a query reads, including _id. A document with only these fields
+// gives the same result as the whole one. ok is false if the part reads the whole document, or its metadata.
 
 // Reads are the fields that the filter reads.
 func (f *Filter) Reads() (paths []string, ok bool) { return f.root.reads(nil) }
@@ -92,7 +91,7 @@ func (g *Grouping) Reads() (paths []string, ok bool) {
 	return paths, true
 }
 
-// AnyOrder says that the groups are the same in whatever order documents come.
+// AnyOrder reports whether the groups are independent of the order of the documents.
 func (g *Grouping) AnyOrder() bool {
 	for _, a := range g.fields {
 		switch a.op.name {

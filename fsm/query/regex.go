@@ -23,10 +23,9 @@ const (
 	matchStepsPerByte = 16
 )
 
-// pattern is a regular expression as PCRE has them, which MongoDB uses. Go's own
-// engine runs what means the same to both, in time that grows with the text only;
-// an engine that goes back and tries again runs the rest: look-around, references,
-// and $ before a last line break.
+// pattern is a regular expression with the semantics of PCRE, which MongoDB uses. Go's linear-time engine runs the
+// patterns that mean the same to both. A backtracking engine runs the rest: lookaround, backreferences, and $ before
+// a final line break.
 type pattern struct {
 	text, options string // as in a regular expression that is stored
 
@@ -134,7 +133,7 @@ func (re *pattern) slow() (*backtrack.Program, error) {
 	return re.exact, re.broken
 }
 
-// usesFast says whether Go's engine gives PCRE's answer for a text.
+// usesFast reports whether Go's engine gives the same result as PCRE for a text.
 func (re *pattern) usesFast(m *meter, text []byte) bool {
 	switch {
 	case re.fast == nil:

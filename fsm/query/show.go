@@ -10,7 +10,7 @@ import (
 // Raw is the document that the projection was parsed from.
 func (p *Projection) Raw() doc.Raw { return p.raw }
 
-// Positional says that Show needs the position that Filter.MatchAt answers.
+// Positional reports whether Show needs the position that Filter.MatchAt returns.
 func (p *Projection) Positional() bool { return p.position.names != nil }
 
 // Show appends a document as the projection shows it. position is that of
@@ -168,7 +168,7 @@ func (w *projector) slice(s *shown, v doc.Raw) doc.Raw {
 	return w.e.part(v, min(from, n), min(from+s.most, n))
 }
 
-// elements makes an array of what f makes of each element and wants to keep.
+// elements builds an array of the results of f for the elements that f keeps.
 func (w *projector) elements(array doc.Raw, f func(doc.Raw) (v doc.Raw, keep bool)) doc.Raw {
 	w.e.loops++
 	var out arrayBuilder

@@ -138,15 +138,14 @@ func parseSort(raw doc.Raw, opts Options, natural bool) (*Sort, error) {
 	return s, nil
 }
 
-// Empty says that the sort leaves documents as they come.
+// Empty reports whether the sort leaves the order of the documents unchanged.
 func (s *Sort) Empty() bool { return len(s.keys) == 0 && s.natural == 0 }
 
 // Raw is the document that the sort was parsed from.
 func (s *Sort) Raw() doc.Raw { return s.raw }
 
-// AppendKey appends a document's place in the order: keys compare bytewise. Of an
-// array the least element counts, or the greatest where the order goes down; a
-// missing field counts as null. Two arrays that do not lie in each other are an
+// AppendKey appends a document's sort key; keys compare bytewise. An array sorts by its least element, or by its
+// greatest in a descending sort. A missing field sorts as null. Parallel arrays (neither contains the other) are an
 // error.
 func (s *Sort) AppendKey(dst []byte, body doc.Raw, meta doc.Meta) ([]byte, error) {
 	start := len(dst)
@@ -212,7 +211,8 @@ func (k *sortKey) append(dst []byte, v doc.Raw) []byte {
 	return dst
 }
 
-// plainValue follows a path through maps only, and says whether it met an array. It returns one at the path's end.
+// plainValue follows a path through objects only, and reports whether it met an array. It returns an array that is at
+// the end of the path.
 func (m *matcher) plainValue(v doc.Raw, p *path) (value doc.Raw, array bool) {
 	for i, name := range p.names {
 		ok := false

@@ -17,7 +17,7 @@ import (
 const IndexOrder = "$index"
 
 const (
-	// maxIndexOrderKey cuts longer keys, which a shard group would reject.
+	// maxIndexOrderKey is the length at which keys are truncated, because a shard group would reject longer ones.
 	maxIndexOrderKey = 512 << 10
 	// maxBoundsSteps is how many conditions are tested for the keys of a document. Later keys count as within bounds.
 	maxBoundsSteps = 1 << 20

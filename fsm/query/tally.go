@@ -332,7 +332,7 @@ func (t *mergeTally) merge(e *evaluator, a *Accumulator, state doc.Raw) error {
 func (t *mergeTally) value(dst []byte, _ *evaluator, _ *Accumulator) []byte { return t.state(dst) }
 func (t *mergeTally) size() int                                             { return 64 + t.bytes }
 
-// deviationTally is $stdDevPop and $stdDevSamp, by Welford's way.
+// deviationTally is $stdDevPop and $stdDevSamp, by Welford's algorithm.
 type deviationTally struct {
 	less             float64 // 1 of a sample
 	n, mean, squares float64
@@ -382,7 +382,7 @@ func (t *deviationTally) value(dst []byte, _ *evaluator, _ *Accumulator) []byte 
 
 func (t *deviationTally) size() int { return 48 }
 
-// rankTally is $median and $percentile. It keeps all numbers, so its answer is exact.
+// rankTally is $median and $percentile. It keeps all numbers, so its result is exact.
 type rankTally struct{ all []float64 }
 
 func (t *rankTally) add(_ *evaluator, a *Accumulator, v doc.Raw, _ []byte) error {
@@ -550,7 +550,7 @@ func (t *bestTally) value(dst []byte, _ *evaluator, a *Accumulator) []byte {
 
 func (t *bestTally) size() int { return 64 + t.bytes }
 
-// maxTally is how many bytes one value may take that an accumulator makes.
+// maxTally is the maximum size in bytes of an accumulator's value.
 const maxTally = 100 << 20
 
 func (a *Accumulator) tooLarge(n int) error {

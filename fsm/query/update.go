@@ -9,7 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// UpdateSpec says how documents change.
+// UpdateSpec is an unparsed update.
 type UpdateSpec struct {
 	// Update is a map of operators, a document that replaces, or an array: a pipeline.
 	Update doc.Raw
@@ -51,9 +51,8 @@ const (
 	codeStageFields = 40323
 )
 
-// ParseUpdate reads an update. filter is what chose the documents, if anything did:
-// it tells which element of an array a positional $ means, and which fields an
-// upsert inserts.
+// ParseUpdate parses an update. filter is the one that selected the documents, if any. It determines which array
+// element a positional $ means, and which fields an upsert inserts.
 func ParseUpdate(s UpdateSpec, filter *Filter, opts Options) (*Update, error) {
 	p, err := newParser(opts)
 	if err != nil {
@@ -85,14 +84,12 @@ func ParseUpdate(s UpdateSpec, filter *Filter, opts Options) (*Update, error) {
 	return u, nil
 }
 
-// Replaces says that the update is a document that takes the place of another, so
-// that it can be meant for one document only.
+// Replaces reports whether the update is a replacement, which may apply to only one document.
 func (u *Update) Replaces() bool { return u.replacement != nil }
 
-// Apply answers the body that a stored document gets, and whether it differs from
-// the old one. body is the document's own and meta what the database keeps beside
-// it, which must have an ID; the answer is to be stored under the same ID. It is the
-// old body itself if nothing changes, and may share memory with the update.
+// Apply returns the updated body of a stored document, and whether it differs from the old one. meta is the
+// document's metadata, and must have an ID; the caller stores the result under the same ID. The result is the old
+// body itself if nothing changes, and may share memory with the update.
 func (u *Update) Apply(body doc.Raw, meta doc.Meta) (after doc.Raw, changed bool, err error) {
 	return u.ApplyContext(context.Background(), body, meta)
 }
@@ -117,7 +114,7 @@ func (u *Update) ApplyContext(ctx context.Context, body doc.Raw, meta doc.Meta) 
 	return body, false, err
 }
 
-// checkResult refuses a body that cannot be stored.
+// checkResult rejects a body that cannot be stored.
 func checkResult(body doc.Raw) error {
 	var top *place
 	if most := doc.Form2.MaxBytes(); len(body) > most {

@@ -111,10 +111,9 @@ func (w *updater) source(c *change) (doc.Raw, error) {
 	return v, nil
 }
 
-// value appends what becomes of a value; old is nil where there is none. All changes
-// of the list have its path before the part at. inArray says that it lies in an
-// array, however far up. It answers whether there is a value afterwards: if not, dst
-// is as before.
+// value appends the updated form of a value; old is nil if it does not exist. All changes in the list have its path
+// before the part at. inArray is set if it lies in an array at any level. value reports whether a value exists
+// afterwards; if not, dst is unchanged.
 func (w *updater) value(list []*change, at int, old doc.Raw, inArray bool) (bool, error) {
 	c := list[0]
 	if at == len(c.parts) {
@@ -144,8 +143,8 @@ func (w *updater) value(list []*change, at int, old doc.Raw, inArray bool) (bool
 	return true, w.blocked(list, at, old)
 }
 
-// blocked refuses changes whose path cannot go on from a value, unless they do
-// nothing where there is nothing. A $[] or $[name] needs its array in any case.
+// blocked rejects changes whose path cannot continue below a value, unless they have no effect on a missing field. A
+// $[] or $[name] always needs its array.
 func (w *updater) blocked(list []*change, at int, old doc.Raw) error {
 	for _, c := range list {
 		if each := slices.IndexFunc(c.parts[at:], func(p part) bool { return p.each() }); each > 0 {
@@ -161,10 +160,10 @@ func (w *updater) blocked(list []*change, at int, old doc.Raw) error {
 	return nil
 }
 
-// makes says whether a change makes a value where there is none.
+// makes reports whether a change creates a value that is missing.
 func (w *updater) makes(c *change) bool { return c.op.makes && (w.insert || c.op != setOnInsert) }
 
-// leaf appends what a change makes of the value that its path leads to.
+// leaf appends the result of applying a change to the value at its path.
 func (w *updater) leaf(c *change, old doc.Raw, inArray bool) (bool, error) {
 	if old == nil && !w.makes(c) {
 		return false, nil
@@ -190,7 +189,7 @@ func (w *updater) leaf(c *change, old doc.Raw, inArray bool) (bool, error) {
 	return v != nil, nil
 }
 
-// conflict is the error of a change whose path leads to the place of another.
+// conflict returns the error for a change whose path leads to the same value as another's.
 func conflict(c, other *change) error {
 	return c.at.failed(codeConflict, "in this document the update also changes %q", pathText(other.parts))
 }
@@ -224,8 +223,8 @@ func steps(room []step, list []*change, at int) []step {
 // few is up to how many steps are looked through one by one.
 const few = 8
 
-// fields appends a map with its changed fields, and answers how many fields it has.
-// Fields keep their order; new ones come last, in the order of the changes.
+// fields appends an object with its changed fields, and returns its number of fields. Fields keep their order; new
+// ones come last, in the order of the changes.
 func (w *updater) fields(list []*change, at int, old doc.Raw, inArray bool) (int, error) {
 	var space [few]step
 	todo := steps(space[:0], list, at)
@@ -427,7 +426,7 @@ func noArray(c *change, at int) error {
 	return c.at.failed(codeBadValue, "there is no array %q whose elements could change", pathText(c.parts[:at]))
 }
 
-// matchNamed says whether a filter holds for a document whose only field is a value.
+// matchNamed reports whether a filter holds for a document whose only field is the given value.
 func (m *matcher) matchNamed(n *node, name string, v doc.Raw) (bool, error) {
 	start := len(m.eval.buf)
 	m.eval.buf = append(doc.AppendString(doc.AppendMapHead(m.eval.buf, 1), name), v...)

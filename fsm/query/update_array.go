@@ -29,7 +29,7 @@ func onArray(code int32, run modification) modification {
 	}
 }
 
-// push is what $push has beside values.
+// push holds the values and the modifiers of a $push.
 type push struct {
 	values   []doc.Raw
 	position int64
@@ -211,7 +211,7 @@ func (e *evaluator) key(v doc.Raw) string {
 	return text
 }
 
-// condition is what $pull takes away: what a filter holds for, or equal values.
+// condition selects the elements that $pull removes: those that match a filter, or equal a value.
 type condition struct {
 	root *node // nil: equal values
 	maps bool  // the filter is one of documents; else of the field "", which is the value
@@ -239,8 +239,7 @@ func parsePull(b *updateParser, c *change) error {
 	return err
 }
 
-// isLogical says whether an operator stands in a filter beside fields, not in the
-// document of a field's operators.
+// isLogical reports whether an operator belongs at the top level of a filter, not among the operators of a field.
 func isLogical(name string) bool {
 	switch name {
 	case "$and", "$or", "$nor", "$not", "$expr", "$where", "$jsonSchema", "$comment", "$alwaysTrue", "$alwaysFalse":

@@ -47,7 +47,7 @@ func runSetOnInsert(w *updater, c *change, old doc.Raw) (doc.Raw, error) {
 	return c.value, nil
 }
 
-// parseRename makes two changes of one: the field that goes, and the one that comes.
+// parseRename splits a $rename into two changes: one removes the old field, and one sets the new one.
 func parseRename(b *updateParser, c *change) error {
 	text, ok := c.value.Str()
 	if !ok {

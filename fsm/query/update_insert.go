@@ -9,17 +9,16 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// MongoDB's codes of what a filter can be wrong with for an upsert.
+// MongoDB's codes for filters that are invalid in an upsert.
 const (
 	codeBadID     = 53
 	codeTwoValues = 54
 	codePartOfID  = 111
 )
 
-// Insert makes the document that an upsert inserts when the filter found none: the
-// fields that the filter says are equal to a value, as the update changes them,
-// $setOnInsert included. id is the document's _id, nil if neither says one; body is
-// what is stored beside it.
+// Insert builds the document that an upsert inserts if nothing matches. It starts with the fields for which the
+// filter has an equality, and applies the update, including $setOnInsert. id is the document's _id, or nil if neither
+// the filter nor the update sets one. body is the rest of the document.
 func (u *Update) Insert() (id, body doc.Raw, err error) { return u.InsertContext(context.Background()) }
 
 // InsertContext is Insert that ends with the context's error when the context ends.
@@ -93,7 +92,7 @@ func (u *Update) start() (doc.Raw, error) {
 	return w.run()
 }
 
-// equalities finds the fields that a filter says are equal to a value.
+// equalities collects the fields for which a filter has an equality.
 type equalities struct {
 	updateParser
 	idOnly bool
@@ -123,7 +122,7 @@ func (e *equalities) filter(at *place, filter doc.Raw) error {
 	return nil
 }
 
-// operators finds the value that operators say a field has.
+// operators collects the equality among the operators of a field.
 func (e *equalities) operators(at *place, name string, ops doc.Raw) error {
 	for it := ops.Iter(); it.Next(); {
 		v := it.Value()

@@ -24,13 +24,13 @@ type modifier struct {
 	// parse reads the operand, beyond a plain value.
 	parse func(b *updateParser, c *change) error
 	run   modification
-	// makes: it makes a value where there is none.
+	// makes is set if the operator creates a value that is missing.
 	makes bool
 	// strict: it fails where its path cannot be.
 	strict bool
 }
 
-// modification answers the new value; nil: there is none. old is nil where there was none.
+// modification returns the new value, or nil for none. old is nil if there was none.
 type modification func(w *updater, c *change, old doc.Raw) (doc.Raw, error)
 
 // modifiers has every operator of updates by its name. Groups add theirs when the
@@ -50,7 +50,7 @@ type updateParser struct {
 	filters map[string]*arrayFilter
 }
 
-// arrayFilter says which elements $[name] means.
+// arrayFilter selects the elements to which $[name] refers.
 type arrayFilter struct {
 	name string
 	root *node // of a document whose only field is the element, under the name

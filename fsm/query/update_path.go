@@ -23,7 +23,7 @@ const (
 	partSome             // $[name]: those that an array filter matches
 )
 
-// each says that the part means any number of elements.
+// each reports whether the part refers to any number of elements.
 func (p *part) each() bool { return p.kind >= partAll }
 
 // namedPart is a plain name. Unlike a filter's, an index may have zeros in front.
@@ -129,8 +129,8 @@ func compareNames(a, b string) int {
 
 func isDigits(name string) bool { return strings.TrimLeft(name, decimalDigits) == "" }
 
-// disjoint refuses two changes of one value, and of values that lie in each other.
-// The changes are in order, so that only neighbours need to be compared.
+// disjoint rejects two changes of the same value, or of values of which one contains the other. The changes are
+// sorted, so only neighbors need to be compared.
 func disjoint(list []*change) error {
 	for i := 1; i < len(list); i++ {
 		a, b := list[i-1], list[i]

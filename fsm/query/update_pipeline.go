@@ -123,7 +123,7 @@ func unsetFields(at *place, v doc.Raw) (doc.Raw, error) {
 	return append(doc.AppendMapHead(nil, len(names)), fields...), nil
 }
 
-// run answers the whole document that a stage makes, as people see it.
+// run returns the whole document that a stage produces, as clients see it.
 func (s *stage) run(ctx context.Context, body doc.Raw, meta doc.Meta) (doc.Raw, error) {
 	if s.project != nil {
 		return s.project.ShowContext(ctx, nil, body, meta, -1)
@@ -135,7 +135,7 @@ func (s *stage) run(ctx context.Context, body doc.Raw, meta doc.Meta) (doc.Raw, 
 	return v, err
 }
 
-// runPipeline answers the body that a pipeline makes of a stored document.
+// runPipeline returns the body that a pipeline produces from a stored document.
 func (u *Update) runPipeline(ctx context.Context, body doc.Raw, meta doc.Meta) (doc.Raw, error) {
 	if len(u.pipeline) == 0 {
 		return body, nil
@@ -147,7 +147,7 @@ func (u *Update) runPipeline(ctx context.Context, body doc.Raw, meta doc.Meta) (
 	return u.sameID(id, after, body, meta)
 }
 
-// runStages answers a new body, and _id if the new document has one.
+// runStages returns the new body, and its _id if the new document has one.
 func (u *Update) runStages(ctx context.Context, body doc.Raw, meta doc.Meta) (id, after doc.Raw, err error) {
 	if u.opts.Foreign {
 		body, meta = doc.AppendForeign(nil, meta.ID, body), doc.Meta{}
@@ -169,7 +169,7 @@ func (u *Update) runStages(ctx context.Context, body doc.Raw, meta doc.Meta) (id
 			body = whole
 			continue
 		}
-		// What the database keeps is there for every stage, whatever the last one shows.
+		// System fields are available to every stage, regardless of what the previous one returned.
 		split := doc.Form2.SplitMeta
 		if u.opts.Foreign {
 			split = doc.SplitForeign

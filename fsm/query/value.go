@@ -70,11 +70,10 @@ func isNaN(v doc.Raw) bool {
 	return false
 }
 
-// isNumber says whether a value is of a number type, NaN included.
+// isNumber reports whether a value is of a number type, NaN included.
 func isNumber(v doc.Raw) bool { return classOf(v) == classNumber }
 
-// truth is how MongoDB takes a value where it wants a bool: false are false, 0, null,
-// undefined and what is missing.
+// truth converts a value to a bool as MongoDB does: false, 0, null, undefined and a missing value are false.
 func truth(v doc.Raw) bool {
 	switch v.Kind() {
 	case doc.KindBool:
@@ -123,7 +122,7 @@ func truncated(v doc.Raw) (int64, bool) {
 	return 0, false
 }
 
-// show is a value for a message, cut to a length that fits a line.
+// show formats a value for a message, truncated to fit a line.
 func show(v doc.Raw) string {
 	const most = 60
 	if len(v) == 0 {

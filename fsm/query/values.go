@@ -72,7 +72,7 @@ func (p *path) each(at doc.Raw, part int, fn func(doc.Raw)) {
 	}
 }
 
-// below goes on behind a value that the name before part led to.
+// below continues the path below a value to which the name before part has led.
 func (p *path) below(value doc.Raw, part int, fn func(doc.Raw)) {
 	switch {
 	case part < len(p.names):

@@ -12,7 +12,7 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// Position is a document's place in the order of a find: its sort key, if there is a sort, and its ID.
+// Position locates a document in the order of a find: its sort key, if there is a sort, and its ID.
 type Position struct {
 	Key []byte
 	ID  string
@@ -103,8 +103,8 @@ func (a *Accumulator) addAll(matches []Match) {
 	}
 }
 
-// fitResponse drops matches until a response can carry the rest. The accumulator is then full,
-// because a later document would take the place of a dropped one that precedes it.
+// fitResponse drops matches until a response can carry the rest. The accumulator is then full, because a later
+// document must not replace a dropped one that precedes it.
 func (a *Accumulator) fitResponse() {
 	for a.Size > resultBytes && len(a.Matches) > 1 {
 		a.dropLast()

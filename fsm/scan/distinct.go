@@ -26,7 +26,7 @@ func (x *execution) skipsEntries() bool {
 	return !w.Dense && w.Inner == nil && w.Index.Traits&(index.Many|index.Wild) == 0 && len(w.Index.Spec().Include) == 0
 }
 
-// walkDistinct is walk for such a plan.
+// scanDistinct is scanIndex for such a plan.
 func (x *execution) walkDistinct(ctx context.Context, fn func(fsm.IndexEntry) (more bool)) error {
 	if len(x.ran.Entries) == 0 {
 		x.ran.Entries = make([]uint64, 1)
@@ -45,7 +45,7 @@ func (x *execution) walkDistinct(ctx context.Context, fn func(fsm.IndexEntry) (m
 			}
 			return skip, more
 		}
-		// The key does not tell a missing field from null, so those documents are fetched one by one.
+		// The key does not distinguish a missing field from null, so those documents are fetched one by one.
 		if x.ran.Told > told || mutant.On(mutant.DistinctSkipsNull) {
 			skip = x.Cover.Deciding(e.Key)
 		}
@@ -82,8 +82,8 @@ func (x *execution) countMultikey(ctx context.Context) error {
 // setEntryBytes is the memory of a string in a set, besides its bytes.
 const setEntryBytes = 40
 
-// walkInner is walk for a plan that bounds the second field of an index, but not the first. It finds each value of
-// the first field with a seek, and then reads the inner ranges behind that value.
+// skipScan is scanIndex for a plan that bounds the second field of an index, but not the first. It finds each value
+// of the first field with a seek, and then reads the inner ranges for that value.
 func (x *execution) walkInner(w *plan.Walk, visit func(e fsm.IndexEntry, inRange bool) (more bool)) error {
 	more := true
 	for rest := index.All; more && x.withinBudget(); {

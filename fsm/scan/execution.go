@@ -333,7 +333,7 @@ func (x *execution) question(docs uint64) plan.Question {
 	return p
 }
 
-// countsAll reports whether the request is an optimistic count of all documents, which counters answer.
+// countsAll reports whether the request is an optimistic count of all documents, which is served from counters.
 func (q *Request) countsAll() bool {
 	whole := q.Keys == nil && q.In.Prefix == "" && q.After == "" && len(q.Except) == 0 && q.Rules == nil
 	planned := q.Access.Explain || q.Access.Hint != "" || q.Access.RequireIndex

@@ -26,7 +26,7 @@ func (r idRange) start(reverse bool) string {
 	return r.after
 }
 
-// cut divides the range above one of its IDs, and returns the parts in the order of a scan.
+// split divides the range above one of its IDs, and returns the parts in scan order.
 func (r idRange) cut(id string, reverse bool) (first, rest idRange) {
 	low, high := idRange{r.after, id + "\x00"}, idRange{id, r.before}
 	if reverse {
@@ -42,7 +42,7 @@ var sortedIDs = func() [3]idRange {
 	return [3]idRange{{typed, strings}, {"", typed}, {strings, "\xff"}}
 }()
 
-// emptyString has the only string that is stored among the other types, at its place in the sort.
+// emptyString has the only string that is stored among the other types, at its position in the sort.
 var emptyString = idRange{doc.EmptyID[:len(doc.EmptyID)-1], doc.EmptyID + "\x00"}
 
 // boundKinds are those of the values that are only compared with values of their own range.

@@ -30,8 +30,8 @@ type RankKind struct {
 
 	// InFilter returns the specification that a filter implies, or nil. The function may be nil.
 	InFilter func(f *query.Filter) doc.Raw
-	// Limit returns how many documents a specification asks for, if the kind finds only so many of the best.
-	// Such a find must be in rank order and have no higher limit. The function may be nil.
+	// Limit returns how many documents a specification requests, if the kind finds only so many of the best. Such a
+	// find must be in rank order and have no higher limit. The function may be nil.
 	Limit func(spec doc.Raw) uint64
 	// Choose validates a specification at the gateway, and selects one of the collection's indexes.
 	// Without an index and an error, the find has no results.

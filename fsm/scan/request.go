@@ -33,8 +33,8 @@ const (
 	maxSortKey = 1 << 20
 )
 
-// TimeSlice is how long a request runs. An abandoned query therefore stops soon, and a busy node
-// can be told from a failed one. Tests change it.
+// TimeSlice is how long a request runs. An abandoned query therefore stops soon, and a busy node can be distinguished
+// from a failed one. Tests change it.
 var TimeSlice = 250 * time.Millisecond
 
 // UsesScanCache is turned off by the tests of scans of the storage engine.

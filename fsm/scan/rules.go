@@ -10,8 +10,8 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// Under access rules, Query.match is the first thing that happens to a document, so no other operator sees
-// hidden data. Indexes and columns have the stored values, and may answer only for fields that are not concealed.
+// Under access rules, Query.match is the first thing that happens to a document, so no other operator sees hidden
+// data. Indexes and columns have the stored values, so they may serve only fields that are not concealed.
 
 // match applies the rules and then the filter. It redacts the body of a visible document.
 func (q *Query) match(ctx context.Context, d *api.Document) (ok bool, element int, err error) {
@@ -50,7 +50,7 @@ func (q *Query) conceals(paths []string, known bool) bool {
 	return q.Rules.ConcealsFields() && (!known || slices.ContainsFunc(paths, q.Rules.Conceals))
 }
 
-// restrict keeps the planner from ordering or answering by the concealed values in an index.
+// restrict keeps the planner from using the concealed values in an index for a sort or an index-only plan.
 func (q *Query) restrict(p *plan.Question) {
 	p.Restricted = q.Rules != nil
 	if !q.Rules.ConcealsFields() {

@@ -79,7 +79,7 @@ func (s *Search) Wants(score float64) bool {
 	return order <= last
 }
 
-// IsFull reports whether the top-k has no room left, so that only a better document can enter it.
+// IsFull reports whether the top-k is full, so that only a better document can enter it.
 func (s *Search) IsFull() bool { return s.x.out.Full() }
 
 // Floor is the lowest score that may still enter the result, for a kind whose highest score is the best.

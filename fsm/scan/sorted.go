@@ -138,7 +138,7 @@ func (s *sortedScan) visit(ctx context.Context, e *fsm.IndexEntry) bool {
 	}
 	s.run = append(s.run, c)
 	if !c.matches || len(s.run) == maxRun && !mutant.On(mutant.SkipSplitsTies) {
-		s.skip = 0 // the place of a document among the matches is unknown from here on
+		s.skip = 0 // a document's position among the matches is unknown from here on
 	}
 	return len(s.run) < maxRun || s.flush(ctx)
 }

@@ -262,7 +262,7 @@ func (x *execution) tooMany() bool {
 	return !x.forced && (n/x.groups() > x.Most || x.Both && n > maxIntersected)
 }
 
-// walk calls fn with the entries of one of the plan's index scans, until fn returns false or ctx ends.
+// scanIndex calls fn with the entries of one of the plan's index scans, until fn returns false or ctx ends.
 func (x *execution) walk(ctx context.Context, i int, fn func(fsm.IndexEntry) (more bool)) (err error) {
 	if len(x.ran.Entries) == 0 {
 		x.ran.Entries = make([]uint64, len(x.Walks))
@@ -292,9 +292,9 @@ func (x *execution) walk(ctx context.Context, i int, fn func(fsm.IndexEntry) (mo
 	return err
 }
 
-// dependOnEmptyWalks adds the indexes of the scans without keys to an optimistic read set. Conditions such as
-// {n: {$all: [1, 2]}} exclude each other only while no document has an array, and validation compares the traits
-// of just those indexes of which something was read.
+// dependOnEmptyScans adds the indexes of the scans without keys to an optimistic read set. Conditions such as {n:
+// {$all: [1, 2]}} exclude each other only while no document has an array, and validation compares the traits of just
+// those indexes of which something was read.
 func (x *execution) dependOnEmptyWalks() error {
 	for i := range x.Walks {
 		w := &x.Walks[i]
@@ -309,7 +309,7 @@ func (x *execution) dependOnEmptyWalks() error {
 	return nil
 }
 
-// walkDense reads many ranges in one pass, with the entries between them. It seeks only past a long gap.
+// scanDense reads many ranges in one pass, with the entries between them. It seeks only past a long gap.
 func (x *execution) walkDense(of *plan.Index, keys []index.Range, visit func(e fsm.IndexEntry, inRange bool) (more bool)) (err error) {
 	for seek := true; seek && err == nil; {
 		seek = false
@@ -338,7 +338,7 @@ type candidate struct {
 	entry   []byte
 	stored  doc.Raw
 	matches bool // its entry has shown that it satisfies the filter
-	named   bool // by plan.Plan.Named, so its partition is not known
+	named   bool // by plan.Plan.ExtraIDs, so its partition is not known
 }
 
 // needsNoBody reports whether a candidate matches, and only its existence or its position is wanted.

@@ -18,7 +18,7 @@ var errOverLimit = errors.New("scan: the plan has reached its cost limit")
 // minProgress bounds the projection from one request to the whole query.
 const minProgress = 0.01
 
-// applyLessons replaces the static plan if a better one was learned.
+// applyFeedback replaces the static plan if earlier executions have shown a better one.
 func (x *execution) applyLessons(shape uint64, question *plan.Question, indexes []plan.Index) {
 	q, a := x.q, &x.q.Access
 	// Whether a query exceeds its budget must not depend on what was learned.

@@ -162,7 +162,7 @@ type occurrences struct {
 	distances   []byte
 }
 
-// analyzed is a document on its way into a search index.
+// analyzed is a document that is being added to a search index.
 type analyzed struct {
 	fields               map[string]*fieldTerms
 	keys                 map[string]bool // without a payload

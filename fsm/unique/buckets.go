@@ -24,7 +24,7 @@ func ValueOf(entry string) string {
 	return value
 }
 
-// BucketPrefix is how the IDs of a value's entries begin in one bucket.
+// BucketPrefix returns the prefix of the IDs of a value's entries in one bucket.
 func BucketPrefix(value string, bucket uint8) string {
 	if bucket == 0 {
 		return value + Separator
@@ -32,7 +32,8 @@ func BucketPrefix(value string, bucket uint8) string {
 	return value + bucketMark + strconv.Itoa(int(bucket)) + Separator
 }
 
-// InBuckets returns the ID that an entry has if its value has so many buckets. That of a unique value has none.
+// InBuckets returns the ID that an entry has if its value has the given number of buckets. The entry of a unique
+// value has no bucket.
 func InBuckets(entry string, buckets uint8) string {
 	_, rest, _ := strings.Cut(entry, Separator)
 	_, document, _ := strings.Cut(rest, ".")

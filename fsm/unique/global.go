@@ -13,23 +13,23 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// A global index has its entries where those of a unique one would be. Any number of documents may
-// have the same values, so each has an entry of its own:
+// The entries of a global index are stored like those of a unique index. Any number of documents may have the same
+// values, so each document has its own entry:
 //
 //	generation | hash of the first field's key | '/' | keys of the other fields, hexadecimal | '.' | hash of the document's ID
 //
-// The part before the separator decides the partition. So the documents that have one value of the
-// first field have their entries in one partition, in order of the other fields. Long keys are cut.
+// The part before the separator determines the partition. So the entries of all documents with one value of the first
+// field are in one partition, ordered by the other fields. Long keys are truncated.
 //
-// The generation is Index.GlobalAt in base 36, and ':'. An index that becomes global again so reuses no ID. A
-// document with an array in the other fields may sort elsewhere than its entries lie, so it has one entry for each
-// value, with '~' in place of the keys. An index from before cluster level 5 has neither a generation nor such entries.
+// The generation is Index.GlobalAt in base 36, followed by ':', so an index that becomes global again reuses no ID. A
+// document with an array in the other fields may sort differently from its entries. It has one entry for each value
+// of the first field, with '~' in place of the keys. An index from before cluster level 5 has neither a generation
+// nor such entries.
 
-// Separator ends the part of an entry's ID that decides its partition. Entries of unique values
-// have none.
+// Separator ends the part of an entry's ID that determines its partition. Entries of unique values have none.
 const Separator = "/"
 
-// RestBytes is how many bytes of the other fields' keys an entry's ID has.
+// RestBytes is the number of bytes of the other fields' keys that an entry's ID keeps.
 const RestBytes = 64
 
 const (
@@ -43,7 +43,7 @@ func shortHash(of string) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:hashBytes])
 }
 
-// Generation is how the IDs of an index's present entries begin.
+// Generation returns the prefix of the IDs of an index's current entries.
 func Generation(x *placement.Index) string {
 	if x.GlobalAt == 0 {
 		return ""
@@ -57,7 +57,7 @@ func valuePrefix(x *placement.Index, first []byte) string {
 
 func restText(rest []byte) string { return hex.EncodeToString(rest[:min(len(rest), RestBytes)]) }
 
-// global appends what a document has in a global index. Keys that are cut may have one entry.
+// global appends a document's claims in a global index. Truncated keys may share an entry.
 func (s *Set) global(held []Held, constraint int, id string, body doc.Raw) []Held {
 	x := s.index(constraint)
 	entries, _ := x.Keys().Entries(id, body)
@@ -88,8 +88,8 @@ func RestOf(entry string) (rest []byte, ok bool) {
 // between After and Until. Neither is an ID.
 type Span struct{ Prefix, After, Until string }
 
-// SpanOf is where the entries are that have a key of the first field, and keys of the others in a
-// range. It may have others too. A nil range is all entries of the value, those of ArraysOf last.
+// SpanOf returns a span that contains the entries with a key of the first field, and with keys of the other fields in
+// a range. It may contain other entries too. A nil range selects all entries of the value, those of ArraysOf last.
 func SpanOf(x *placement.Index, first []byte, rest *index.Range) Span {
 	prefix := valuePrefix(x, first)
 	if rest == nil {
@@ -102,7 +102,7 @@ func SpanOf(x *placement.Index, first []byte, rest *index.Range) Span {
 	return Span{prefix, prefix + restText(rest.From), prefix + restText(to)}
 }
 
-// ArraysOf is where the entries of a value are whose documents have arrays in the other fields.
+// ArraysOf returns the span of a value's entries whose documents have arrays in the other fields.
 func ArraysOf(x *placement.Index, first []byte) Span {
 	prefix := valuePrefix(x, first)
 	return Span{prefix, prefix + ofArrays, prefix + afterAll}

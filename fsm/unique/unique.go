@@ -16,34 +16,33 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Collections of entries have numbers that the catalog gives to no collection. The entries
-// of a collection's unique fields are in one; each unique or global index has one for its own, so
-// that they go with it.
+// Entries are stored in hidden collections, whose numbers the catalog never assigns. The entries of all unique fields
+// of a collection share one. Each unique or global index has its own, so that dropping the index drops its entries.
 const (
 	fieldsBit placement.CollectionID = 1 << 31 // with the collection's number
 	indexBit  placement.CollectionID = 1 << 30 // with the index's number
 )
 
-// Entries is the collection that holds the entries of a collection's unique fields.
+// Entries returns the collection that stores the entries of a collection's unique fields.
 func Entries(c placement.CollectionID) placement.CollectionID { return c | fieldsBit }
 
-// IndexEntries is the collection that holds the entries of a unique or global index.
+// IndexEntries returns the collection that stores the entries of a unique or global index.
 func IndexEntries(x placement.IndexID) placement.CollectionID {
 	return placement.CollectionID(x) | indexBit
 }
 
-// IsEntries says that a collection holds entries.
+// IsEntries reports whether a collection stores entries.
 func IsEntries(c placement.CollectionID) bool { return c >= indexBit }
 
-// OfIndex is the index whose entries c holds, if they are those of one.
+// OfIndex returns the index whose entries c stores. ok is false if c does not belong to an index.
 func OfIndex(c placement.CollectionID) (x placement.IndexID, ok bool) {
 	return placement.IndexID(c &^ indexBit), c&^(indexBit-1) == indexBit
 }
 
-// OfFields is the collection of whose unique fields c holds the entries, or c itself.
+// OfFields returns the collection whose unique fields have their entries in c, or else c itself.
 func OfFields(c placement.CollectionID) placement.CollectionID { return c &^ fieldsBit }
 
-// Owner is the collection whose entries c holds, or which c is.
+// Owner returns the collection whose entries c stores, or else c itself.
 func Owner(s *placement.State, c placement.CollectionID) (placement.Collection, bool) {
 	id, ofIndex := OfIndex(c)
 	if !ofIndex {
@@ -55,12 +54,11 @@ func Owner(s *placement.State, c placement.CollectionID) (placement.Collection, 
 	return placement.Collection{}, false
 }
 
-// mark stands between a collection's name and the number of an index; no collection's name
-// has one.
+// mark separates a collection's name from the number of an index. No collection's name contains it.
 const mark = "#"
 
-// Name is what the entries of a collection are called where they are read: "users#", and those
-// of index 7 "users#7". An index of 0 stands for the unique fields.
+// Name returns the name under which entries are read: "users#" for the unique fields of users (x is 0), and "users#7"
+// for its index 7.
 func Name(collection string, x placement.IndexID) string {
 	if x == 0 {
 		return collection + mark
@@ -68,7 +66,7 @@ func Name(collection string, x placement.IndexID) string {
 	return collection + mark + strconv.FormatUint(uint64(x), 10)
 }
 
-// Named is the collection whose entries have a name, if it is one of entries.
+// Named is the inverse of Name. entries is false if the name is not that of a collection of entries.
 func Named(name string) (collection string, x placement.IndexID, entries bool) {
 	collection, number, entries := strings.Cut(name, mark)
 	n, err := strconv.ParseUint(number, 10, 30)
@@ -78,20 +76,43 @@ func Named(name string) (collection string, x placement.IndexID, entries bool) {
 	return collection, placement.IndexID(n), entries
 }
 
-// Partition is where an entry lives, by the collection's hash name.
+// Partition returns the partition of an entry. collection is the hash name of the collection that owns it.
 func Partition(collection, entry string, partitions uint32) placement.PartitionID {
 	return placement.PartitionID(api.Partition(Name(collection, 0), Separator, entry, partitions))
 }
 
-// Set is what writes of a collection keep entries for, its constraints: its unique fields, its
-// unique indexes and its global ones, which constrain nothing. nil: nothing.
+// Set lists the constraints of a collection, for which its writes maintain entries: its unique fields, its unique
+// indexes, and its global indexes (which constrain nothing). A nil Set has none.
+//
+// The problem: documents are partitioned by ID, so two documents with the same value are usually in different shard
+// groups, and neither group can detect the duplicate. So each value has an entry, which is partitioned by the hash of
+// the value and names the document that holds it. Two writes of one value conflict on that entry, wherever their
+// documents are. An entry is an ordinary document in a hidden collection, with versions, intents, snapshots and
+// garbage collection.
+//
+// The steps of a write, which package router performs:
+//  1. Check that the new body does not have too many values (Check).
+//  2. Compute the claims of the old and of the new body (Values).
+//  3. Release each claim that only the old body has, by deleting its entry (AppendDeleted, Claim.ReleaseBody).
+//  4. Acquire each claim that only the new body has, by writing its entry (Acquires, Added, AcquireOp, AcquireBody).
+//     The entry of a unique value is inserted, so a duplicate fails.
+//  5. Commit the document and the entries in one transaction.
+//
+// Invariants:
+//   - Equal values have the same entry ID, which depends only on the constraint and the value. So a unique value has
+//     at most one holder.
+//   - At every timestamp, the entries of a complete constraint match the values of the documents exactly.
+//   - Until all shard groups know a new index, writes release its entries but acquire none. Otherwise a later write
+//     that does not know the index would leave a stale entry.
+//   - While an index is being built, an entry may be missing or belong to another document. A write therefore
+//     releases an index's entry only if it names the written document.
 type Set struct {
 	fields  []api.Unique
-	entries placement.CollectionID // of fields
+	entries placement.CollectionID // of the unique fields
 	indexes []*placement.Index
 }
 
-// SetOf is what writes of a collection are held to.
+// SetOf returns the constraints of a collection, or nil if it has none.
 func SetOf(c *placement.Collection) *Set {
 	s := &Set{fields: c.Options.Unique, entries: Entries(c.ID)}
 	for i := range c.Indexes {
@@ -105,10 +126,10 @@ func SetOf(c *placement.Collection) *Set {
 	return s
 }
 
-// Constraints is how many there are.
+// Constraints returns the number of constraints.
 func (s *Set) Constraints() int { return len(s.fields) + len(s.indexes) }
 
-// index is the index that a constraint is; nil: it is one of unique fields.
+// index returns the index of a constraint, or nil if the constraint is on unique fields.
 func (s *Set) index(constraint int) *placement.Index {
 	if constraint < len(s.fields) {
 		return nil
@@ -116,7 +137,7 @@ func (s *Set) index(constraint int) *placement.Index {
 	return s.indexes[constraint-len(s.fields)]
 }
 
-// Touches says whether a change of one of the paths can change a value.
+// Touches reports whether a change at one of the paths can change a constrained value.
 func (s *Set) Touches(paths []string) bool {
 	for i := range s.fields {
 		for _, field := range s.fields[i].Fields {
@@ -127,7 +148,7 @@ func (s *Set) Touches(paths []string) bool {
 			}
 		}
 	}
-	// An index looks into arrays, so a path in a field of the same name may lead to a value.
+	// An index descends into arrays, so any path under the same top-level field may lead to a value.
 	for _, x := range s.indexes {
 		for _, path := range paths {
 			// The options of a configured kind may name further fields.
@@ -139,20 +160,20 @@ func (s *Set) Touches(paths []string) bool {
 	return false
 }
 
-// within says that a path is another, or leads into it.
+// within reports whether path equals of or lies below it.
 func within(path, of string) bool {
 	return strings.HasPrefix(path, of) && (len(path) == len(of) || path[len(of)] == '.')
 }
 
-// Held is a value that a document holds.
+// Claim is a document's value in one constraint, identified by its entry.
 type Held struct {
-	Constraint int                    // by its place in the set
-	In         placement.CollectionID // that has the entry
-	Entry      string                 // its ID
+	Constraint int                    // position in the Set
+	In         placement.CollectionID // the collection that stores the entry
+	Entry      string                 // the entry's ID
 }
 
-// Give is the body of the operation that gives the value up. The entry of an index that is being
-// built may be missing, or another document's: then there is nothing to give up.
+// ReleaseBody returns the body of the operation that deletes the entry. For an index, it names the holder: while the
+// index is being built, the entry may be missing or belong to another document, and then nothing is deleted.
 func (h *Held) Give(holder string) doc.Raw {
 	if _, ofIndex := OfIndex(h.In); ofIndex {
 		return Body(holder)
@@ -160,8 +181,8 @@ func (h *Held) Give(holder string) doc.Raw {
 	return nil
 }
 
-// Takes says whether a write takes a value: of an index of which not all groups know it only
-// gives values up.
+// Acquires reports whether a write creates the entry of a claim. Until all groups know an index, writes only release
+// its entries.
 func (s *Set) Takes(h *Held) bool {
 	x := s.index(h.Constraint)
 	if x != nil && !x.Spec.Unique && mutant.On(mutant.GlobalUntaken) {
@@ -170,8 +191,8 @@ func (s *Set) Takes(h *Held) bool {
 	return x == nil || x.Dropped || x.Releasing || len(x.Unheard) == 0
 }
 
-// Take is the operation by which a document takes a value: the entry of a unique value must not be
-// there.
+// AcquireOp returns the operation that creates the entry of a claim. It is an insert for a unique value, whose entry
+// must not exist yet.
 func (s *Set) Take(h *Held) api.WriteOp {
 	if x := s.index(h.Constraint); x != nil && (!x.Spec.Unique || x.Dropped) {
 		return api.OpPut
@@ -179,8 +200,8 @@ func (s *Set) Take(h *Held) api.WriteOp {
 	return api.OpInsert
 }
 
-// TakenBody is the body of that operation. Several documents may have a value of a dropped unique index, so its
-// entry names none, and a query that still finds it has to read all groups.
+// AcquireBody returns the body of that operation. Several documents may share a value of a dropped unique index, so
+// its entry names no holder, and a query that still finds it has to read all groups.
 func (s *Set) TakenBody(h *Held, holder string) doc.Raw {
 	if x := s.index(h.Constraint); x != nil && x.Spec.Unique && x.Dropped {
 		return doc.EmptyMap()
@@ -188,14 +209,14 @@ func (s *Set) TakenBody(h *Held, holder string) doc.Raw {
 	return Body(holder)
 }
 
-// EntryOf is the ID of the entry that a unique index has for an uncut key.
+// EntryOf returns the ID of the entry that a unique index has for an untruncated key.
 func EntryOf(key []byte) string {
 	sum := sha256.Sum256(key)
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// Values are what a document holds, in order of the constraints. A nil body is
-// no document.
+// Values returns the claims of a document, in the order of the constraints. A nil body means that the document does
+// not exist.
 func (s *Set) Values(id string, body doc.Raw) []Held {
 	if len(body) == 0 {
 		return nil
@@ -227,8 +248,8 @@ const (
 	maxEntriesBytes = index.MaxValues * (entryBytes + 64)
 )
 
-// Check says why a document cannot be in a unique index; empty: it can. Below Level5 an index takes index.MaxKeys
-// values of a document, because older nodes would not release more.
+// Check returns the reason why a document cannot be in a unique or global index, or "" if it can. Below Level5 an
+// index accepts only index.MaxKeys values of a document, because older nodes would not release more.
 func (s *Set) Check(id string, body doc.Raw, level placement.Level) string {
 	most := index.MaxKeys
 	if level >= placement.Level5 {
@@ -256,16 +277,16 @@ func (s *Set) Check(id string, body doc.Raw, level placement.Level) string {
 	return ""
 }
 
-// missing stands for a field that is not there. It is no value's key; those that
-// begin with it go on with 00, which begins no key.
+// missing is the key of a missing field. No value has this key: those that begin with the same byte continue with 00,
+// and no key begins with 00.
 const missing = 0x01
 
-// entry is the ID of a value's entry:
+// entry returns the ID of the entry of a unique-fields constraint, and whether the document has any of its fields:
 //
 //	constraint, decimal | ':' | SHA-256 of (key of the value, or 01) ..., base64
 //
-// Keys say where they end, so the fields cannot run into each other, and equal
-// values have equal keys, whatever their types and sizes.
+// Keys are self-delimiting, so the fields cannot run into each other. Equal values have equal keys, regardless of
+// their types and sizes.
 func (s *Set) entry(constraint int, body doc.Raw) (string, bool) {
 	var space [128]byte
 	key, holds := space[:0], false
@@ -282,7 +303,7 @@ func (s *Set) entry(constraint int, body doc.Raw) (string, bool) {
 	return strconv.Itoa(constraint) + ":" + base64.RawURLEncoding.EncodeToString(sum[:]), holds
 }
 
-// Sentences end up in answers that are kept.
+// Limits in bytes of a path and a value in an error message, which is stored with the result of the request.
 const (
 	textField = 40
 	textValue = 40
@@ -307,7 +328,7 @@ func (s *Set) Text(constraint int, body doc.Raw) string {
 		b.WriteByte(' ')
 		if v, ok := doc.Get(body, path); ok {
 			b.WriteString(text(v))
-		} else if path == doc.FieldID { // no body has it
+		} else if path == doc.FieldID { // the body does not contain it
 			b.WriteString("(this ID)")
 		} else {
 			b.WriteString("(missing)")
@@ -320,7 +341,7 @@ func (s *Set) Text(constraint int, body doc.Raw) string {
 	return b.String()
 }
 
-// text is a value as JSON, or what it is if it is too large for a sentence.
+// text formats a value as JSON, or gives its type and size if it is too large for a message.
 func text(v doc.Raw) string {
 	if s, ok := v.Str(); ok {
 		return strconv.Quote(cut(s, textValue-2))
@@ -331,7 +352,7 @@ func text(v doc.Raw) string {
 	return cut(v.String(), textValue)
 }
 
-// Index names the index that a constraint is, for sentences; empty: it is one of unique fields.
+// Index returns the name of a constraint's index, for messages. It is empty for unique fields.
 func (s *Set) Index(constraint int) string {
 	if x := s.index(constraint); x != nil {
 		return x.Spec.Name
@@ -339,7 +360,7 @@ func (s *Set) Index(constraint int) string {
 	return ""
 }
 
-// cut keeps a text to so many bytes.
+// truncate shortens a text to limit bytes, and marks the omission.
 func cut(s string, most int) string {
 	if len(s) <= most {
 		return s
@@ -351,10 +372,10 @@ func cut(s string, most int) string {
 	return s + "…"
 }
 
-// holderField is the one field of an entry.
+// holderField is the only field of an entry.
 const holderField = "holder"
 
-// Body is an entry: a document that names another by the value of its ID.
+// Body returns the body of an entry, which names its holder by the value of its ID:
 //
 //	{"holder": "u17"}
 func Body(holder string) doc.Raw {
@@ -365,7 +386,7 @@ func Body(holder string) doc.Raw {
 	return append(doc.AppendString(doc.AppendMapHead(nil, 1), holderField), id...)
 }
 
-// Holder is the document that an entry names.
+// Holder returns the ID of the document that an entry names.
 func Holder(body doc.Raw) (string, bool) {
 	v, ok := doc.Field(body, holderField)
 	if !ok || body.Len() != 1 {

@@ -10,12 +10,12 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Apply answers the body as changed. A nil body is a document that does not
-// exist yet: an upsert, for which $setOnInsert counts. The body must be
-// canonical and of the update's form or an earlier one, and the answer is. now is what $currentDate writes. lim bounds the
-// answer, also where the update makes a document smaller that is too large.
+// Apply returns the updated body. A nil body means an upsert of a document that does not exist yet, to which
+// $setOnInsert applies. The body must be canonical and of the update's form or an earlier one, and so is the result.
+// now is the time that $currentDate writes. lim bounds the result, even if the update shrinks a document that is
+// already too large.
 //
-// The answer shares no memory with body or with the update.
+// The result shares no memory with body or with the update.
 func (u *Update) Apply(body doc.Raw, now hlc.Timestamp, lim doc.Limits) (doc.Raw, error) {
 	if lim.MaxBytes <= 0 {
 		lim.MaxBytes = u.form.MaxBytes()
@@ -48,8 +48,7 @@ func (u *Update) Apply(body doc.Raw, now hlc.Timestamp, lim doc.Limits) (doc.Raw
 	return a.dst, nil
 }
 
-// applier is one Apply under way. Its recursion is bounded by the length of
-// the update's paths.
+// applier holds the state of one Apply. Its recursion is bounded by the length of the update's paths.
 type applier struct {
 	u        *Update
 	body     doc.Raw // before the update
@@ -57,14 +56,14 @@ type applier struct {
 	maxDepth int
 	insert   bool
 	dst      []byte             // the new document so far
-	moved    map[string]doc.Raw // what many $renames move, by the old paths; nil: it lies in an array
+	moved    map[string]doc.Raw // with many $renames, their values by old path; nil: the value is in an array
 }
 
 func (a *applier) fail(act *action, format string, args ...any) error {
 	return &Error{Code: api.CodeUpdateFailed, Op: act.op.String(), Path: shown(act.path), Text: fmt.Sprintf(format, args...)}
 }
 
-// name is the component of a path that begins at off.
+// name returns the component of a path that begins at off.
 func name(path []byte, off int) []byte {
 	if dot := bytes.IndexByte(path[off:], '.'); dot >= 0 {
 		return path[off : off+dot]
@@ -72,8 +71,7 @@ func name(path []byte, off int) []byte {
 	return path[off:]
 }
 
-// group is the end of the run of actions, from lo on, that share the component
-// at off.
+// group returns the end of the run of actions, from lo on, that share the component at off.
 func (a *applier) group(lo, hi, off int, name []byte) int {
 	i := lo + 1
 	for i < hi {
@@ -86,10 +84,9 @@ func (a *applier) group(lo, hi, off int, name []byte) int {
 	return i
 }
 
-// value writes what becomes of a value. All actions lo..hi have the value's
-// path in front of off; old is empty if there is no such value; depth is the
-// number of maps and arrays around it, inArray whether any is an array. It
-// answers whether there is a value afterwards: if not, dst is as before.
+// value writes the updated form of a value. The paths of all actions lo..hi have the value's path before off. old is
+// empty if the value does not exist. depth is the number of enclosing objects and arrays, and inArray is set if any
+// of them is an array. value reports whether a value exists afterwards; if not, dst is unchanged.
 func (a *applier) value(lo, hi, off int, old doc.Raw, depth int, inArray bool) (bool, error) {
 	act := &a.u.actions[lo]
 	if off > len(act.path) {
@@ -117,7 +114,7 @@ func (a *applier) value(lo, hi, off int, old doc.Raw, depth int, inArray bool) (
 	return true, nil
 }
 
-// creates says whether an action makes a value where there is none.
+// creates reports whether an action creates a value that is missing.
 func (a *applier) creates(act *action) (bool, error) {
 	switch act.op {
 	case opUnset, opPop, opPull, opRenameFrom:
@@ -131,7 +128,7 @@ func (a *applier) creates(act *action) (bool, error) {
 	return true, nil
 }
 
-// create writes a new map for actions whose path leads through nothing.
+// create writes a new object for actions whose path leads through a missing field.
 func (a *applier) create(lo, hi, off, depth int, inArray bool) (bool, error) {
 	head := len(a.dst)
 	// No old field is in the way, so both forms have the new ones in the order of the actions.
@@ -152,8 +149,7 @@ func (a *applier) tooDeep(act *action) error {
 		Text: fmt.Sprintf("arrays and maps would be nested deeper than %d", a.maxDepth)}
 }
 
-// setHead corrects the count of the map or array that begins at head and was
-// written with another count.
+// setHead corrects the count in the header of the object or array that begins at head.
 func (a *applier) setHead(head, was, is int, isMap bool) {
 	if was == is {
 		return
@@ -167,15 +163,14 @@ func (a *applier) setHead(head, was, is int, isMap bool) {
 	a.dst = slices.Replace(a.dst, head, head+size, h...)
 }
 
-// field is a run of actions on one field of a map: those whose paths have its
-// name at one place.
+// field is a run of actions on one field of an object.
 type field struct {
 	name   []byte
 	lo, hi int
-	met    bool // the map has it
+	met    bool // the object has the field
 }
 
-// fields lists what the actions lo..hi change in a map, in order of names.
+// fields appends the fields of an object that the actions lo..hi change, sorted by name.
 func (a *applier) fields(room []field, lo, hi, off int) []field {
 	for lo < hi {
 		part := name(a.u.actions[lo].path, off)
@@ -186,7 +181,7 @@ func (a *applier) fields(room []field, lo, hi, off int) []field {
 	return room
 }
 
-// few is up to how many fields are looked through one by one.
+// few is the number of fields up to which a linear search is used.
 const few = 8
 
 func find(fields []field, name []byte) (int, bool) {
@@ -201,8 +196,8 @@ func find(fields []field, name []byte) (int, bool) {
 	return 0, false
 }
 
-// writeField writes what becomes of a field, whose old value is empty if there is none. It returns by how much
-// the map's number of fields changes.
+// writeField writes the updated form of a field. old is empty if the field does not exist. It returns the change in
+// the object's number of fields.
 func (a *applier) writeField(f field, off int, old doc.Raw, depth int, inArray bool) (added int, err error) {
 	before := len(a.dst)
 	a.dst = doc.AppendText(a.dst, f.name)
@@ -218,9 +213,8 @@ func (a *applier) writeField(f field, off int, old doc.Raw, depth int, inArray b
 	return added, err
 }
 
-// mapping writes a map that exists. depth is its own nesting; inArray says that
-// it lies in an array, however far up. Fields keep their order, and new ones come
-// last.
+// mapping writes the updated form of an existing object. depth is its own nesting, and inArray is set if it lies in
+// an array at any level. Fields keep their order, and new ones come last.
 func (a *applier) mapping(lo, hi, off int, old doc.Raw, depth int, inArray bool) error {
 	if a.u.form == doc.Form1 {
 		return a.sorted(lo, hi, off, old, depth, inArray)
@@ -332,7 +326,7 @@ func (a *applier) array(lo, hi, off int, old doc.Raw, depth int) error {
 	it := old.Iter()
 	copied := it.End()
 	a.dst = append(a.dst, old[:copied]...)
-	at := 0 // elements that it has passed
+	at := 0 // number of elements that the iterator has passed
 	for len(elements) > 0 && elements[0].index < was {
 		e := elements[0]
 		elements = elements[1:]
@@ -383,7 +377,7 @@ func (a *applier) array(lo, hi, off int, old doc.Raw, depth int) error {
 	return nil
 }
 
-// renamed is the value that a $rename brings to its new path.
+// renamed returns the value that a $rename moves to its new path.
 func (a *applier) renamed(act *action) (doc.Raw, bool, error) {
 	if a.u.renames > few {
 		if a.moved == nil {
@@ -410,8 +404,8 @@ func (a *applier) renamed(act *action) (doc.Raw, bool, error) {
 	return v, true, nil
 }
 
-// findMoved finds the values of many $renames in one pass over the document: a pass for each of them
-// could take minutes, while the whole group waits.
+// findMoved finds the values of many $renames in one pass over the document. A pass for each could take minutes, and
+// would block the whole shard group.
 func (a *applier) findMoved() {
 	a.moved = make(map[string]doc.Raw, a.u.renames)
 	from := make([][]byte, 0, a.u.renames)
@@ -423,8 +417,8 @@ func (a *applier) findMoved() {
 	a.findMovedIn(a.body, from, 0)
 }
 
-// findMovedIn does so in one map, which the paths lead to before off. They are in order, and none
-// lies inside another.
+// findMovedIn is findMoved for one object, to which the paths lead before off. The paths are sorted, and none lies
+// inside another.
 func (a *applier) findMovedIn(in doc.Raw, from [][]byte, off int) {
 	by := map[string][][]byte{}
 	for len(from) > 0 {
@@ -454,7 +448,7 @@ func (a *applier) renameArray(path []byte) error {
 	return &Error{Code: api.CodeUpdateFailed, Op: "$rename", Path: shown(path), Text: "a path of $rename must not lead through an array"}
 }
 
-// leaf writes what an action makes of a value.
+// leaf writes the result of applying an action to a value.
 func (a *applier) leaf(act *action, old doc.Raw, depth int, inArray bool) (bool, error) {
 	value, nesting := act.value, act.depth
 	switch act.op {
@@ -515,8 +509,8 @@ func (a *applier) keep(old doc.Raw) bool {
 	return len(old) > 0
 }
 
-// mongoTime is a time as MongoDB's internal timestamp: its seconds, and a counter
-// that grows within them as the time does.
+// mongoTime converts a timestamp to MongoDB's internal timestamp: seconds, and a counter that increases with the time
+// within each second.
 func mongoTime(now hlc.Timestamp) doc.MongoTime {
 	second := now.Millis() / 1000
 	return doc.MongoTime{Seconds: uint32(second), Counter: uint32(now - hlc.FromMillis(second*1000))}

@@ -7,9 +7,8 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Arithmetic of decimals as IEEE 754 has it for decimal128, and MongoDB: exact up
-// to 34 digits, then rounded to the nearest, ties to even. Everything is computed
-// with integers, so that every processor computes the same bits.
+// Decimal arithmetic follows IEEE 754 decimal128, as MongoDB does: exact up to 34 digits, then rounded to nearest,
+// ties to even. It uses only integers, so every processor computes the same bits.
 
 // The parts of a decimal's bits, see doc.Decimal.Bits:
 //
@@ -31,7 +30,7 @@ type finite struct {
 	exp      int
 }
 
-// decimalOf is a number as a decimal. A float counts with its first 15 digits.
+// decimalOf converts a number to a decimal. A float is rounded to 15 digits.
 func decimalOf(v doc.Raw) doc.Decimal {
 	d, ok := v.Decimal()
 	if ok {
@@ -47,7 +46,7 @@ func decimalOf(v doc.Raw) doc.Decimal {
 	return d
 }
 
-// take takes a decimal apart; not ok if it is an infinity or no number.
+// decompose splits a decimal into sign, digits and exponent. ok is false for an infinity or NaN.
 func take(d doc.Decimal) (f finite, ok bool) {
 	hi, lo := d.Bits()
 	if hi&decimalInfinity == decimalInfinity {
@@ -90,8 +89,8 @@ func addDecimals(a, b doc.Decimal) doc.Decimal {
 	if x.exp < y.exp {
 		x, y = y, x
 	}
-	// What lies so far below the digits of the sum only says on which side of them
-	// the exact value is: any digit there says so too.
+	// An operand this far below the digits of the sum affects only the direction of rounding, so a single digit can
+	// replace it.
 	if most := 2*decimalDigits + 4; x.digits.Sign() > 0 && y.digits.Sign() > 0 && length(x.digits)+x.exp-y.exp > most {
 		y.digits, y.exp = big.NewInt(1), x.exp+length(x.digits)-decimalDigits-4
 	}
@@ -99,7 +98,7 @@ func addDecimals(a, b doc.Decimal) doc.Decimal {
 	if x.digits.Sign() == 0 {
 		sum.digits = signed(y)
 	} else {
-		// Beyond 34 digits zeros at the end go away again.
+		// Trailing zeros beyond 34 digits would be dropped again.
 		sum.digits = signed(x)
 		if y.digits.Sign() == 0 {
 			sum.exp = max(y.exp, x.exp-(decimalDigits-length(x.digits)))
@@ -137,7 +136,7 @@ func signed(f finite) *big.Int {
 
 func power(n int) *big.Int { return new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(n)), nil) }
 
-// length is the number of digits; 1 of 0.
+// length returns the number of digits, which is 1 for zero.
 func length(v *big.Int) int { return len(v.String()) }
 
 // rounded is the decimal nearest to a number.
@@ -169,7 +168,7 @@ func (f finite) rounded() doc.Decimal {
 func (f *finite) drop(n int) {
 	f.exp += n
 	if n > length(f.digits) {
-		f.digits.SetInt64(0) // less than half of what the last digit stands for
+		f.digits.SetInt64(0) // less than half a unit in the last place
 		return
 	}
 	unit, rest := power(n), new(big.Int)

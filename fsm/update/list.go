@@ -28,7 +28,7 @@ type sortField struct {
 	descending bool
 }
 
-// count is how many values are added.
+// count returns the number of added values.
 func (p *pushSpec) count() int {
 	if p.single {
 		return 1
@@ -36,7 +36,7 @@ func (p *pushSpec) count() int {
 	return p.values.Len()
 }
 
-// encoded is the values, one behind the other.
+// encoded returns the concatenated encodings of the values.
 func (p *pushSpec) encoded() []byte {
 	if p.single {
 		return p.values
@@ -44,13 +44,13 @@ func (p *pushSpec) encoded() []byte {
 	return contents(p.values)
 }
 
-// contents is an array's elements, one behind the other.
+// contents returns an array's encoding without its header.
 func contents(array doc.Raw) []byte {
 	it := array.Iter()
 	return array[it.End():]
 }
 
-// hasOperator says whether a map has a name that begins with "$".
+// hasOperator reports whether an object has a field whose name begins with "$".
 func hasOperator(r doc.Raw) bool {
 	if r.Kind() != doc.KindMap {
 		return false
@@ -103,9 +103,8 @@ func parsePush(path []byte, operand doc.Raw, form doc.Form) (*pushSpec, error) {
 	return spec, nil
 }
 
-// parseSort reads 1, -1, {"field": 1}, or [{"a": 1}, {"b": -1}], and in Form2
-// {"a": 1, "b": -1}. In Form1 a map's fields have no order of their own, so one
-// of several is refused rather than guessed at.
+// parseSort parses 1, -1, {"field": 1}, or [{"a": 1}, {"b": -1}], and in Form2 {"a": 1, "b": -1}. In Form1 an object
+// does not preserve the order of its fields, so one with several is rejected as ambiguous.
 func (p *pushSpec) parseSort(path []byte, v doc.Raw, form doc.Form) error {
 	const op = "$push"
 	most, wants := 1, `$sort wants 1, -1, a map of one field such as {"score": -1}, or for several fields a list of such maps`
@@ -246,8 +245,7 @@ func (a *applier) remove(m *matcher, old doc.Raw) {
 	a.setHead(head, was, n, false)
 }
 
-// fewPairs is up to how many comparisons $addToSet makes before a set of keys
-// is cheaper.
+// fewPairs is the number of comparisons above which $addToSet uses a set of keys.
 const fewPairs = 256
 
 // addToSet writes the array and those values that are not yet in it.
@@ -286,8 +284,7 @@ func (a *applier) addToSet(spec *pushSpec, old doc.Raw) {
 			n++
 		}
 	} else {
-		// Equal keys are equal values; the set decides only membership, so its
-		// order does not show.
+		// Equal values have equal keys. The set decides only membership, so its order does not affect the result.
 		seen := make(map[string]struct{}, was)
 		var key []byte
 		for it := old.Iter(); it.Next(); {
@@ -307,7 +304,7 @@ func (a *applier) addToSet(spec *pushSpec, old doc.Raw) {
 	a.setHead(head, was, n, false)
 }
 
-// window is what $slice leaves of n elements: from..to.
+// window returns the range from..to of n elements that $slice keeps.
 func (p *pushSpec) window(n int) (from, to int) {
 	switch {
 	case !p.hasSlice:
@@ -318,7 +315,7 @@ func (p *pushSpec) window(n int) (from, to int) {
 	return int(max(int64(n)+p.slice, 0)), n
 }
 
-// at is where $position puts new values among n old ones.
+// at returns the index at which $position inserts among n elements.
 func (p *pushSpec) at(n int) int {
 	switch {
 	case !p.hasPos || p.position >= int64(n):
@@ -329,7 +326,7 @@ func (p *pushSpec) at(n int) int {
 	return int(max(int64(n)+p.position, 0))
 }
 
-// pushPlain writes old[:at], the new values, old[at:], cut to the window.
+// pushPlain writes old[:at], the new values and old[at:], limited to the window.
 func (a *applier) pushPlain(spec *pushSpec, old doc.Raw) {
 	was, added := old.Len(), spec.count()
 	at := spec.at(was)
@@ -346,7 +343,7 @@ func (a *applier) pushPlain(spec *pushSpec, old doc.Raw) {
 	a.part(skipValues(old, at), was-at, from-at-added, to-at-added)
 }
 
-// part writes the values from..to of n that lie one behind the other in b.
+// part writes the values from..to of the n consecutive values in b.
 func (a *applier) part(b []byte, n, from, to int) {
 	from, to = max(from, 0), min(to, n)
 	if from >= to {
@@ -356,7 +353,7 @@ func (a *applier) part(b []byte, n, from, to int) {
 	a.dst = append(a.dst, b[:len(b)-len(skipValues(b, to-from))]...)
 }
 
-// skipValues is b behind its first n values.
+// skipValues returns b without its first n values.
 func skipValues(b []byte, n int) []byte {
 	for ; n > 0; n-- {
 		b = b[doc.Size(b):]
@@ -424,8 +421,8 @@ func appendDirected(dst []byte, v doc.Raw, descending bool) []byte {
 	start := len(dst)
 	dst = doc.AppendKey(dst, v)
 	if descending {
-		// Inverted bits invert the order. Where a key is the beginning of another,
-		// a decimal's, what follows it decides: no key goes on with 00.
+		// Inverting the bits reverses the order. A decimal's key can be a prefix of another, and then the next byte
+		// decides. No key continues with 00.
 		dst = append(dst, 0)
 		for i := start; i < len(dst); i++ {
 			dst[i] = ^dst[i]

@@ -113,7 +113,7 @@ func (m *matcher) compare(path []byte, field string, operand doc.Raw) error {
 	return nil
 }
 
-// matches says whether an element is to be removed.
+// matches reports whether an element is to be removed.
 func (m *matcher) matches(element doc.Raw) bool {
 	if m.equal != nil {
 		return doc.Compare(element, m.equal) == 0
@@ -141,9 +141,8 @@ func (c *condition) holds(element doc.Raw) bool {
 	return c.any(v)
 }
 
-// any says whether the value, or if it is an array one of its elements, fits
-// the comparison ($ne and $nin: the comparison that they negate). A value that
-// is missing counts as null.
+// any reports whether the value, or one of its elements if it is an array, satisfies the comparison (for $ne and
+// $nin, the comparison that they negate). A missing value counts as null.
 func (c *condition) any(v doc.Raw) bool {
 	if len(v) == 0 {
 		v = null

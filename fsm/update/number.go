@@ -7,11 +7,9 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// arithmetic writes the result of $inc or $mul. Two ints make an int, or fail
-// where it would overflow; with a float on either side the result is a float, and
-// with a decimal a decimal. In Form2 the result has 64 bits for typed languages
-// if one of two ints has. A field that does not exist counts as the 0 of the
-// operand's kind.
+// arithmetic writes the result of $inc or $mul. Two ints give an int, and an overflow is an error. With a decimal on
+// either side the result is a decimal, and otherwise with a float a float. In Form2 the result is typed as 64-bit if
+// either int is. A missing field counts as the zero of the operand's kind.
 func (a *applier) arithmetic(act *action, old doc.Raw) error {
 	switch k := old.Kind(); {
 	case len(old) == 0:
@@ -75,7 +73,7 @@ func (a *applier) arithmetic(act *action, old doc.Raw) error {
 	return nil
 }
 
-// int writes an int that has so many bits for typed languages, or more.
+// int writes an int whose type has at least the given number of bits.
 func (a *applier) int(v int64, bits int) {
 	if a.u.form >= doc.Form2 && bits > 32 {
 		a.dst = doc.AppendLong(a.dst, v)
@@ -84,7 +82,7 @@ func (a *applier) int(v int64, bits int) {
 	}
 }
 
-// multiply is x*y; not ok if that is beyond an int64.
+// multiply returns x*y, and false if that overflows an int64.
 func multiply(x, y int64) (int64, bool) {
 	hi, lo := bits.Mul64(magnitude(x), magnitude(y))
 	if hi != 0 {

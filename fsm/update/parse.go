@@ -13,13 +13,12 @@ func parseLimits(form doc.Form) doc.Limits {
 	return doc.Limits{MaxBytes: 64 << 20, MaxDepth: 256, Form: form}
 }
 
-// Parse reads an update: one canonical map of operators. It is safe on any
-// bytes. The Update refers to raw, which must not change.
+// Parse parses an update: one canonical object of operators. It is safe on any input. The Update refers to raw, which
+// must not change.
 //
-// The form is that of the update and of the documents that it makes. In Form1
-// every map has its fields in order of names, before and after; in Form2 fields
-// keep their order and new ones come last. What an update of Form1 does to
-// fields of Form1 is the same in both, the order apart.
+// form is that of the update and of the documents that it produces. In Form1 the fields of every object are sorted by
+// name, before and after the update. In Form2 fields keep their order and new ones come last. Apart from that order,
+// a Form1 update has the same effect on Form1 fields in both forms.
 func Parse(raw doc.Raw, form doc.Form) (*Update, error) {
 	if err := doc.Check(raw, parseLimits(form)); err != nil {
 		return nil, bad("", "", "the update is not a canonical document: %v", err)
@@ -144,8 +143,7 @@ func number(r doc.Raw) (int64, bool) {
 	return v, doc.Compare(doc.AppendInt(nil, v), r) == 0
 }
 
-// storedPath refuses a path that no update may have, and answers under which
-// one the field is stored.
+// storedPath validates a path, and returns the path under which the field is stored.
 func (u *Update) storedPath(op operator, path []byte) ([]byte, error) {
 	if len(path) == 0 {
 		return nil, bad(op.String(), "", "a path is empty")
@@ -179,7 +177,7 @@ func (u *Update) storedPath(op operator, path []byte) ([]byte, error) {
 	}
 }
 
-// order sorts the actions and refuses paths that conflict.
+// order sorts the actions and rejects conflicting paths.
 func (u *Update) order() error {
 	if len(u.actions) < 2 {
 		return nil
@@ -190,8 +188,7 @@ func (u *Update) order() error {
 	}
 	slices.SortStableFunc(u.actions, func(a, b action) int { return compare(a.path, b.path) })
 	for i := 1; i < len(u.actions); i++ {
-		// If any path lies inside p, the one behind p does: everything that
-		// lies inside p is in one run behind it.
+		// The paths inside p sort directly after p, so it suffices to compare neighbors.
 		p, q := u.actions[i-1].path, u.actions[i].path
 		if !bytes.HasPrefix(q, p) || len(q) > len(p) && q[len(p)] != '.' {
 			continue

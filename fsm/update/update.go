@@ -10,9 +10,8 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// Bounds that keep one update from costing more than its size and the
-// document's suggest. Past them Parse answers CodeBadUpdate, except for
-// maxPadding, which depends on the document.
+// Limits that keep the cost of an update proportional to its size and the document's. Parse returns CodeBadUpdate if
+// one is exceeded, except for maxPadding, which depends on the document.
 const (
 	maxPathParts  = 128    // names in one path
 	maxSortFields = 8      // in one $sort
@@ -20,9 +19,9 @@ const (
 	maxPadding    = 10_000 // nulls between an array's end and the index that is set
 )
 
-// Error is a refusal. Its code is one of
+// Error is the rejection of an update. Its code is one of
 //
-//	CodeBadUpdate         the operators are wrong for any document
+//	CodeBadUpdate         the operators are invalid for any document
 //	CodeUpdateFailed      they do not fit this document
 //	CodeDocumentTooLarge  the result has too many bytes
 //	CodeTooDeep           the result is nested too deep
@@ -50,7 +49,7 @@ func (e *Error) Error() string {
 	return sb.String()
 }
 
-// shown is a path as users write it.
+// shown returns a stored path as users write it.
 func shown(path []byte) string {
 	if first := name(path, 0); kept(first) {
 		return "$" + string(path)
@@ -58,8 +57,8 @@ func shown(path []byte) string {
 	return string(path)
 }
 
-// kept says whether the database keeps a field under this name, _id apart. A
-// document's own field of the name is written and shown with "$" before it.
+// isSystemField reports whether a name is that of a system field other than _id. A document's own field of that name
+// is written and shown with a "$" prefix.
 func kept(name []byte) bool {
 	return string(name) == doc.FieldVersion || string(name) == doc.FieldCreatedAt || string(name) == doc.FieldUpdatedAt
 }
@@ -85,7 +84,7 @@ type Update struct {
 	form    doc.Form // that results may have
 	actions []action
 	renames int       // how many $renames there are
-	inline  [2]action // the store of short lists
+	inline  [2]action // backing array of a short list of actions
 }
 
 // action is one operator on one path.
@@ -143,7 +142,7 @@ var operatorNames = [...]string{
 
 func (o operator) String() string { return operatorNames[o] }
 
-// UsesTime says that the result depends on the time that Apply is given.
+// UsesTime reports whether the result depends on the time that is passed to Apply.
 func (u *Update) UsesTime() bool {
 	return slices.ContainsFunc(u.actions, func(a action) bool { return a.op == opCurrentDate })
 }

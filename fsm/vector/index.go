@@ -183,7 +183,7 @@ func (d *definition) holders(f *field, body doc.Raw, fn func(holder doc.Raw, pat
 	}
 }
 
-// read returns the vector at a path, in the memory of room. It returns nil if there is none.
+// read returns the vector at a path, in the memory of buf. It returns nil if there is none.
 func (f *field) read(room []float32, holder doc.Raw, path string) ([]float32, error) {
 	value, blocked := valueAt(holder, path)
 	if blocked {

@@ -88,7 +88,7 @@ func (s *search) needed(length float64) float64 {
 // leastEstimate is the lowest estimate that the signs may give for a cosine of at least cos. Only the part
 // of the query that is orthogonal to the vector meets their error.
 func (s *search) leastEstimate(cos float64, signError float32) float64 {
-	const least = 0.1 // leaves room for the rounding of the table
+	const least = 0.1 // a margin for the rounding of the table
 	sin := 1.0
 	if cos > 0 {
 		sin = math.Sqrt(max(1-cos*cos, least))

@@ -24,8 +24,8 @@ const (
 // float64Tag begins an encoded double, which has 8 more bytes.
 const float64Tag = 0xcb
 
-// appendVector appends the elements of an array of numbers or of a binary vector, rounded to 32 bits. It
-// reads at most MaxDimensions, and decimals only if told to. Errors continue a sentence about the value.
+// appendVector appends the elements of an array of numbers or of a binary vector, rounded to 32 bits. It reads at
+// most MaxDimensions, and accepts decimals only if decimals is set. Errors continue a sentence about the value.
 func appendVector(dst []float32, v doc.Raw, decimals bool) ([]float32, error) {
 	start := len(dst)
 	subtype, data, isBinary := v.Binary()

@@ -4,5 +4,5 @@ package vfs
 
 import "math"
 
-// freeFiles is not known here.
+// freeFiles reports no limit, because the number is unknown on this platform.
 func freeFiles(string) uint64 { return math.MaxUint64 }

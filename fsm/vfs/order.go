@@ -2,14 +2,13 @@ package vfs
 
 import "strings"
 
-// Ordered makes the storage engine safe on file systems that make the names in
-// a directory durable in any order until it is synced, as POSIX allows.
+// Ordered makes the storage engine safe on file systems that persist directory entries in any order until the
+// directory is synced, as POSIX allows.
 //
-// The engine switches to a new manifest by creating a marker file that names
-// it, and syncs the directory only then: a power loss in between may keep the
-// marker and lose the manifest, and the store cannot be opened again (the
-// crash tests found it). So the directory is synced before a marker is
-// created, too. Markers are rare: at every opening, and when a manifest is full.
+// The engine switches to a new manifest by creating a marker file that names it, and syncs the directory only
+// afterwards. A power loss in between may keep the marker and lose the manifest, and then the store cannot be opened.
+// So Ordered also syncs the directory before a marker is created. That is rare: at every open, and when a manifest is
+// full.
 func Ordered(fs FS) FS { return ordered{fs} }
 
 type ordered struct{ FS }
@@ -23,5 +22,5 @@ func (o ordered) Create(name string, c WriteCategory) (File, error) {
 	return o.FS.Create(name, c)
 }
 
-// Unwrap is how the engine finds what is underneath.
+// Unwrap returns the underlying file system, for the storage engine.
 func (o ordered) Unwrap() FS { return o.FS }

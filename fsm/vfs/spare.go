@@ -11,29 +11,27 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// sparePieces is into how many files a Spare is divided: each gives back an
-// inode too, and what a burst of writes takes leaves some for the next start.
+// sparePieces is the number of files in a Spare. Releasing one also frees an inode, and a burst of writes leaves some
+// for the next start.
 const sparePieces = 16
 
-// Spare is disk space that the node owns and does not use. When the disk has no
-// byte, no inode or no quota left, the node gives a piece of it back and writes
-// again, so a disk that another program fills does not end the node. The pieces
-// are allocated files without content; a file system that cannot allocate ahead
-// has no spare space. The zero value and nil have none.
+// Spare is a reserve of disk space (a ballast). When the disk runs out of bytes, inodes or quota, the node deletes
+// one piece of it and retries the write, so the node survives when another program fills the disk. The pieces are
+// preallocated files without content; a file system that cannot preallocate has no spare space. The zero value and
+// nil have none.
 type Spare struct {
 	fs    FS
 	dir   string
 	piece int64 // bytes
 
-	wake chan struct{} // of capacity 1; see Given
+	wake chan struct{} // capacity 1; see Released
 
 	mu    sync.Mutex
-	have  int    // guarded by mu; pieces, of the names 0 … have-1
-	given uint64 // guarded by mu; how often a piece was given back
+	have  int    // guarded by mu; existing pieces, named 0 … have-1
+	given uint64 // guarded by mu; how often a piece was released
 }
 
-// OpenSpare finds the pieces that dir has, or makes dir. Refill makes pieces of
-// it, bytes in all.
+// OpenSpare finds the pieces in dir, which need not exist. Refill creates the missing ones, up to a total of bytes.
 func OpenSpare(fs FS, dir string, bytes uint64) (*Spare, error) {
 	s := &Spare{fs: fs, dir: dir, piece: int64(bytes / sparePieces), wake: make(chan struct{}, 1)}
 	names, err := fs.List(dir)
@@ -55,7 +53,7 @@ func OpenSpare(fs FS, dir string, bytes uint64) (*Spare, error) {
 
 func pieceName(i int) string { return fmt.Sprintf("%02d", i) }
 
-// Whole says that no piece was given back since the last Refill that succeeded.
+// IsComplete reports whether no piece was released since the last successful Refill.
 func (s *Spare) Whole() bool {
 	if s == nil {
 		return true
@@ -65,7 +63,7 @@ func (s *Spare) Whole() bool {
 	return s.piece == 0 || s.have == sparePieces
 }
 
-// Given tells that a piece was given back: the disk is full.
+// Released returns a channel that signals when a piece was released, which means that the disk is full.
 func (s *Spare) Given() <-chan struct{} {
 	if s == nil {
 		return nil
@@ -73,7 +71,7 @@ func (s *Spare) Given() <-chan struct{} {
 	return s.wake
 }
 
-// Missing is how many bytes Refill would take.
+// Missing returns the number of bytes that Refill would allocate.
 func (s *Spare) Missing() uint64 {
 	if s == nil {
 		return 0
@@ -83,8 +81,7 @@ func (s *Spare) Missing() uint64 {
 	return uint64(sparePieces-s.have) * uint64(s.piece)
 }
 
-// Refill allocates the pieces that are missing. After an error that is not for
-// want of space there is no spare space any more.
+// Refill allocates the missing pieces. Any error other than a full disk disables further refills.
 func (s *Spare) Refill() error {
 	if s == nil {
 		return nil
@@ -123,8 +120,7 @@ func (s *Spare) refillLocked() error {
 	return nil
 }
 
-// Retry repeats op for as long as it fails for want of space and there is a
-// piece to give back.
+// Retry repeats op as long as it fails because the disk is full and a piece can be released.
 func (s *Spare) Retry(op func() error) error {
 	if s == nil {
 		return op()
@@ -140,7 +136,8 @@ func (s *Spare) Retry(op func() error) error {
 	}
 }
 
-// give gives a piece back, unless somebody has since given was read.
+// release deletes a piece, unless another goroutine has done so since the caller read s.releases. It reports whether
+// a retry may succeed.
 func (s *Spare) give(given uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,25 +159,24 @@ func (s *Spare) give(given uint64) bool {
 	return true
 }
 
-// NoSpace says that a write failed because the disk has no bytes or inodes left,
-// or the user's quota is used up.
+// NoSpace reports whether a write failed because the disk is out of bytes or inodes, or the user's quota is
+// exhausted.
 func NoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// NoDescriptors says that a file was not opened because the process or the
-// machine has too many open.
+// NoDescriptors reports whether a file was not opened because the process or the system has too many open files.
 func NoDescriptors(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// Guard makes fs the file system of a node's data: writes that find no space use
-// the spare space, and files are readable for their owner alone.
+// Guard wraps fs for a node's data directory: writes to a full disk use the spare space, and only the owner can read
+// the files.
 func (s *Spare) Guard(fs FS) FS {
 	return &guarded{FS: fs, spare: s}
 }
 
-// private lets only its owner read a file, where files have modes.
+// private restricts a file to its owner, if the file system has modes.
 func private(fs FS, name string) error {
 	if vfs.Root(fs) != vfs.Default {
 		return nil
@@ -216,10 +212,10 @@ type guarded struct {
 	spare *Spare
 }
 
-// Unwrap is how the engine finds what is underneath.
+// Unwrap returns the underlying file system, for the storage engine.
 func (g *guarded) Unwrap() FS { return g.FS }
 
-// file makes an opened file the node's own.
+// file opens a file with retries, restricts it to its owner, and guards its writes.
 func (g *guarded) file(name string, open func() (File, error)) (f File, err error) {
 	err = g.spare.Retry(func() error {
 		f, err = open()

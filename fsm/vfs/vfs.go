@@ -21,7 +21,7 @@ type FS = vfs.FS
 // File is an open file of an FS.
 type File = vfs.File
 
-// WriteCategory is what a file is written for: a metric of the engine.
+// WriteCategory labels the writes to a file, for the storage engine's metrics.
 type WriteCategory = vfs.DiskWriteCategory
 
 // Unspecified is the category of our own files.
@@ -30,16 +30,15 @@ const Unspecified = vfs.WriteCategoryUnspecified
 // OS is the operating system's file system.
 func OS() FS { return vfs.Default }
 
-// Space says how full the volume of a directory is.
+// Space is the disk usage of a directory's volume.
 type Space struct {
 	TotalBytes uint64
-	FreeBytes  uint64 // that this process may use
-	// FreeFiles is how many files may still be made; the largest number where the
-	// file system has no limit or does not say.
+	FreeBytes  uint64 // available to this process
+	// FreeFiles is the number of free inodes. It is math.MaxUint64 if the file system has no limit or reports none.
 	FreeFiles uint64
 }
 
-// SpaceOf asks the file system that holds dir.
+// SpaceOf returns the usage of the file system that holds dir.
 func SpaceOf(fs FS, dir string) (Space, error) {
 	u, err := fs.GetDiskUsage(dir)
 	if err != nil {
@@ -52,9 +51,8 @@ func SpaceOf(fs FS, dir string) (Space, error) {
 	return s, nil
 }
 
-// WriteFile writes a file so that after a crash there is either the whole new
-// content or what was there before: a temporary file, synced, renamed, and the
-// directory synced.
+// WriteFile replaces a file atomically: after a crash it has either the new content or the old. It writes and syncs a
+// temporary file, renames it, and syncs the directory.
 func WriteFile(fs FS, path string, data []byte) (err error) {
 	tmp := path + ".tmp"
 	f, err := fs.Create(tmp, Unspecified)
@@ -125,7 +123,7 @@ func MakeDir(fs FS, dir string) error {
 	return nil
 }
 
-// Exists says whether there is a file or directory of that name.
+// Exists reports whether a file or directory exists at path.
 func Exists(fs FS, path string) (bool, error) {
 	_, err := fs.Stat(path)
 	if err == nil {
