@@ -49,43 +49,43 @@ const (
 	// maxDerivedBytes limits the size of the documents that the commands of one entry derive from stored documents. A
 	// command of a hundred bytes can produce a document of 16 MiB, and an entry has 256 commands. The last admitted
 	// command may exceed the limit. It also limits what one transaction may write in one entry.
-	maxMade = 64 << 20
+	maxDerivedBytes = 64 << 20
 )
 
 // overBudget reports whether the entry has reached maxDerivedBytes. Further commands that derive documents are
 // rejected, and can be retried.
-func (a *applier) crowded() bool { return a.made >= maxMade }
+func (a *applier) overBudget() bool { return a.derivedBytes >= maxDerivedBytes }
 
-const crowdedDetail = "other writes of the same moment make large documents (retry)"
+const overBudgetDetail = "other writes of the same moment make large documents (retry)"
 
 // addDerived charges the size of a derived document to the entry.
-func (a *applier) makes(bytes int) {
+func (a *applier) addDerived(bytes int) {
 	if a.level() >= placement.Level2 {
-		a.made += bytes
+		a.derivedBytes += bytes
 	}
 }
 
 // scratch holds the buffers and maps that successive appliers reuse.
 type scratch struct {
-	docs     map[string]pending
-	requests map[requestKey][]byte
-	dirty    map[countKey]counts
-	touched  []countKey                          // changed by the entry; unordered
-	ripe     map[countKey]hlc.Timestamp          // see Machine.garbageAt
-	late     map[placement.IndexID]hlc.Timestamp // see Machine.entriesLate
-	gone     map[string]struct{}                 // keys of the versions that Collect has removed
-	changes  []lockChange                        // lock table changes that are not published yet
-	records  []byte                              // the entry's transaction records, encoded as in its metadata row
-	key      []byte
-	key2     []byte
-	row      []byte
-	old      []byte // body of a version that is replaced
-	body     []byte // body of the version that current has found last
-	keys     []byte // backing memory of the keys of docs
-	room     keysRoom
-	written  rowKeys // documents and index entries; see Machine.written
-	points   rowKeys // the index keys of these entries; see keycache.go
-	auditRow []byte  // audit records that are not written yet
+	docs      map[string]pending
+	requests  map[requestKey][]byte
+	dirty     map[countKey]counts
+	touched   []countKey                          // changed by the entry; unordered
+	garbageAt map[countKey]hlc.Timestamp          // see Machine.garbageAt
+	late      map[placement.IndexID]hlc.Timestamp // see Machine.entriesLate
+	collected map[string]struct{}                 // keys of the versions that Collect has removed
+	changes   []lockChange                        // lock table changes that are not published yet
+	records   []byte                              // the entry's transaction records, encoded as in its metadata row
+	key       []byte
+	key2      []byte
+	row       []byte
+	old       []byte // body of a version that is replaced
+	body      []byte // body of the version that current has found last
+	keys      []byte // backing memory of the keys of docs
+	indexKeys keyBuffers
+	written   rowKeys // documents and index entries; see Machine.written
+	points    rowKeys // the index keys of these entries; see keycache.go
+	auditRow  []byte  // audit records that are not written yet
 
 	provenance []byte // of the version that is being installed
 }
@@ -94,9 +94,9 @@ func (s *scratch) makeMaps() {
 	s.docs = map[string]pending{}
 	s.requests = map[requestKey][]byte{}
 	s.dirty = map[countKey]counts{}
-	s.ripe = map[countKey]hlc.Timestamp{}
+	s.garbageAt = map[countKey]hlc.Timestamp{}
 	s.late = map[placement.IndexID]hlc.Timestamp{}
-	s.gone = map[string]struct{}{}
+	s.collected = map[string]struct{}{}
 }
 
 // clear resets the scratch state. Clearing a map takes time proportional to its capacity, so the maps are reallocated
@@ -110,16 +110,16 @@ func (s *scratch) clear() {
 	if cap(s.records) > 1<<20 && len(s.records) == 0 {
 		s.records = nil
 	}
-	if max(len(s.docs), len(s.requests), len(s.dirty), len(s.gone)) > 64 {
+	if max(len(s.docs), len(s.requests), len(s.dirty), len(s.collected)) > 64 {
 		s.makeMaps()
 		return
 	}
 	clear(s.docs)
 	clear(s.requests)
 	clear(s.dirty)
-	clear(s.ripe)
+	clear(s.garbageAt)
 	clear(s.late)
-	clear(s.gone)
+	clear(s.collected)
 }
 
 // pending holds the versions of a document that the batch has written. Most commands need only the newest one.
@@ -146,29 +146,29 @@ type applier struct {
 	batch  *mvcc.Batch
 	dirtyB bool // there is something to commit
 
-	digest     xxhash.Digest
-	answers    []txn.Answer // backing memory of Result.Txn
-	freed      uint64       // estimated bytes removed by range deletions
-	made       int          // charged to the entry; see maxDerivedBytes
-	madeBefore int          // derivedBytes when the current transaction began
-	size       int
+	digest        xxhash.Digest
+	responses     []txn.Response // backing memory of Result.Txn
+	freed         uint64         // estimated bytes removed by range deletions
+	derivedBytes  int            // charged to the entry; see maxDerivedBytes
+	derivedBefore int            // derivedBytes when the current transaction began
+	size          int
 
-	tailStart    int // offset of the entry's results in Machine.metadata
+	resultsStart int // offset of the entry's results in Machine.metadata
 	changesStart int // offset of the entry's changes there
-	answered     int // results that the entry has stored
-	recorded     int // items in records
+	resultCount  int // results that the entry has stored
+	recordCount  int // items in records
 
 	audit      auditState
 	auditFirst uint64 // number of the first record in auditRow
 	auditMoved bool   // the entry has changed audit
 
-	sealed bool // the batch contains a checkpoint
+	checkpointed bool // the batch contains a checkpoint
 
 	// State of partition moves.
-	imported bool // the entry has imported rows, or finished an import
-	fenced   bool // the entry has fenced a partition, whose rows are complete only after it
-	sealNow  bool // the entry is a checkpoint regardless of the thresholds
-	moved    bool // the batch changes which partitions the group owns
+	imported        bool // the entry has imported rows, or finished an import
+	fenced          bool // the entry has fenced a partition, whose rows are complete only after it
+	forceCheckpoint bool // the entry is a checkpoint regardless of the thresholds
+	moved           bool // the batch changes which partitions the group owns
 
 	commands int  // number of commands in the entry
 	erased   bool // the batch removes versions above the horizon
@@ -183,7 +183,7 @@ func (m *Machine) newApplier(entries []Entry) *applier {
 		m.scratch.makeMaps()
 	}
 	m.scratch.touched, m.scratch.records, m.scratch.auditRow = m.scratch.touched[:0], m.scratch.records[:0], m.scratch.auditRow[:0]
-	a := &applier{scratch: &m.scratch, m: m, view: m.view.Load(), size: size, tailStart: len(m.tail.answers), changesStart: len(m.tail.changes.all)}
+	a := &applier{scratch: &m.scratch, m: m, view: m.view.Load(), size: size, resultsStart: len(m.metadata.results), changesStart: len(m.metadata.changes.all)}
 	m.mu.RLock()
 	a.meta, a.audit = m.meta, m.audit
 	m.mu.RUnlock()
@@ -222,7 +222,7 @@ func (a *applier) run(entries []Entry, results [][]Result) error {
 		}
 		results[i] = make([]Result, len(commands))
 		a.beginDigest(e.Index)
-		a.made, a.imported, a.fenced, a.commands = 0, false, false, len(commands)
+		a.derivedBytes, a.imported, a.fenced, a.commands = 0, false, false, len(commands)
 		for c := range commands {
 			if b := commands[c].BuildIndex; b != nil {
 				if err := a.buildIndex(b); err != nil {
@@ -271,9 +271,9 @@ func (a *applier) advance(e *Entry, mark bool) error {
 			return err
 		}
 	}
-	sealed, err := a.endEntry(mark || a.sealNow)
-	a.sealNow = false
-	if err != nil || !sealed && (a.batch == nil || a.batch.Len() < maxBatch) {
+	checkpointed, err := a.endEntry(mark || a.forceCheckpoint)
+	a.forceCheckpoint = false
+	if err != nil || !checkpointed && (a.batch == nil || a.batch.Len() < maxBatch) {
 		return err
 	}
 	return a.commit()
@@ -289,8 +289,8 @@ func (a *applier) command(c *Command, r *Result) error {
 		a.meta.ceiling = max(a.meta.ceiling, c.Ceiling.To)
 		a.fold(opState, nil, uint64(a.meta.ceiling))
 		return nil
-	case c.Promise != nil:
-		a.promise(c.Promise, r)
+	case c.CloseTimestamp != nil:
+		a.closeTimestamp(c.CloseTimestamp, r)
 		return nil
 	case c.Horizon != nil:
 		return a.horizon(c.Horizon)
@@ -303,8 +303,8 @@ func (a *applier) command(c *Command, r *Result) error {
 		return a.compare(c.Digest)
 	case c.Raise != nil:
 		return a.raiseLevel(c.Raise)
-	case c.Moment != nil:
-		return a.moment(c.Moment)
+	case c.TimeMarker != nil:
+		return a.timeMarker(c.TimeMarker)
 	case c.Txn != nil:
 		return a.txn(c, r)
 	case c.Mark != nil:
@@ -316,7 +316,7 @@ func (a *applier) command(c *Command, r *Result) error {
 		return a.endLease(c.EndLease)
 	case c.SetIndexes != nil:
 		if c.SetIndexes.Bound != 0 {
-			now, err := a.tick(c.Time)
+			now, err := a.nextTimestamp(c.Time)
 			if err != nil {
 				return err
 			}
@@ -342,7 +342,7 @@ func (a *applier) command(c *Command, r *Result) error {
 }
 
 // nextTimestamp assigns the timestamp of the next effect, and advances the clock to it.
-func (a *applier) tick(at hlc.Timestamp) (hlc.Timestamp, error) {
+func (a *applier) nextTimestamp(at hlc.Timestamp) (hlc.Timestamp, error) {
 	ts := max(at, a.meta.clock+1)
 	if ts <= a.meta.clock {
 		return 0, errors.New("the clock has no timestamps left")
@@ -372,16 +372,16 @@ func (a *applier) raiseLevel(r *Raise) error {
 	a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindLevel)
 	a.row = appendSmall(a.row[:0], uint64(r.To))
 	if v.level < placement.Level2 && r.To >= placement.Level2 {
-		v.ordered = a.meta.clock
+		v.changeLogStart = a.meta.clock
 	}
 	if v.level < placement.Level3 && r.To >= placement.Level3 {
-		v.shifted = 0 // recompute it from the rows: restarted replicas may have another value
+		v.ownershipChanged = 0 // recompute it from the rows: restarted replicas may have another value
 		for _, s := range v.moves {
-			v.shifted = max(v.shifted, s.shifted)
+			v.ownershipChanged = max(v.ownershipChanged, s.ownershipChanged)
 		}
 	}
 	if v.level = r.To; r.To >= placement.Level2 {
-		a.row = appendSmall(a.row[:0], uint64(r.To), uint64(v.ordered))
+		a.row = appendSmall(a.row[:0], uint64(r.To), uint64(v.changeLogStart))
 	}
 	return a.set(a.key, a.row)
 }
@@ -405,11 +405,11 @@ func (a *applier) own(o *Own) error {
 	return nil
 }
 
-func (a *applier) promise(p *Promise, r *Result) {
+func (a *applier) closeTimestamp(p *CloseTimestamp, r *Result) {
 	for _, id := range p.Partitions {
 		if !a.view.check(id, p.Epoch) {
-			r.Wire.Error, r.Detail = &api.Error{Code: api.CodeStaleEpoch, Epoch: uint64(a.meta.epoch)}, a.view.why(a.m.group, id, p.Epoch)
-			a.fold(opAnswer, nil, uint64(api.CodeStaleEpoch))
+			r.Wire.Error, r.Detail = &api.Error{Code: api.CodeStaleEpoch, Epoch: uint64(a.meta.epoch)}, a.view.notOwnedDetail(a.m.group, id, p.Epoch)
+			a.fold(opResult, nil, uint64(api.CodeStaleEpoch))
 			return
 		}
 	}
@@ -438,8 +438,8 @@ func (a *applier) horizon(h *Horizon) error {
 		for _, p := range a.view.partitions {
 			// Neither these rows nor their deletion count in the digest: each result did when it was stored. A
 			// checkpoint ends its batch, so this batch has not written such rows.
-			_, from := mvcc.AnswersSpan(a.m.group, p, was)
-			_, end := mvcc.AnswersSpan(a.m.group, p, h.RequestIDs)
+			_, from := mvcc.ResultsSpan(a.m.group, p, was)
+			_, end := mvcc.ResultsSpan(a.m.group, p, h.RequestIDs)
 			if err := a.deleteStored(from, end); err != nil {
 				return err
 			}
@@ -459,7 +459,7 @@ func (a *applier) raiseHistory(horizons []HistoryHorizon, clamp bool) (err error
 		}
 		at := c.At
 		if clamp {
-			if at, err = a.leased(c.Collection, at); err != nil {
+			if at, err = a.clampToLeases(c.Collection, at); err != nil {
 				return err
 			}
 		}
@@ -470,7 +470,7 @@ func (a *applier) raiseHistory(horizons []HistoryHorizon, clamp bool) (err error
 		a.fork().horizons.Set(c.Collection, at)
 		a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindHorizon, uint32(c.Collection))
 		a.row = appendSmall(a.row[:0], uint64(at))
-		if err := errors.Join(a.set(a.key, a.row), a.forgetChanges(c.Collection, was, at)); err != nil {
+		if err := errors.Join(a.set(a.key, a.row), a.deleteChanges(c.Collection, was, at)); err != nil {
 			return err
 		}
 	}
@@ -494,12 +494,12 @@ func (a *applier) removeAll(c placement.CollectionID, everywhere bool) error {
 			return err
 		}
 	}
-	if err := a.forgetChanges(c, 0, hlc.Max); err != nil {
+	if err := a.deleteChanges(c, 0, hlc.Max); err != nil {
 		return err
 	}
 	for _, p := range a.view.partitions {
 		k := countKey{p, c}
-		if err := a.forgetGone(k); err != nil {
+		if err := a.deleteCollectedVersion(k); err != nil {
 			return err
 		}
 		some := a.countsOf(k) != (counts{})
@@ -593,7 +593,7 @@ func (a *applier) commit() error {
 	if err := b.Commit(a.freed); err != nil {
 		return err
 	}
-	for d := range a.m.departures {
+	for d := range a.m.eachExport {
 		if err := d.note(b); err != nil {
 			return err
 		}
@@ -621,14 +621,14 @@ func (a *applier) commit() error {
 	}
 	a.trimHighest()
 	if a.erased {
-		a.m.forgetDerived(a.meta.clock)
+		a.m.dropDerived(a.meta.clock)
 		a.erased = false
 	}
-	if kept || a.m.newest.Kept() {
+	if kept || a.m.newest.Enabled() {
 		for doc, p := range a.docs {
 			a.m.newest.Put(stringBytes(doc), &p.newest)
 		}
-		a.forgetKeys()
+		a.invalidateKeys()
 	}
 	if a.moved { // a partition brings changes that are older than the clock
 		a.m.changed.reset(a.meta.clock)
@@ -641,15 +641,15 @@ func (a *applier) commit() error {
 		a.m.sums.replace(k, a.m.counts[k], c)
 		if c == (counts{}) {
 			delete(a.m.counts, k)
-			delete(a.m.ripe, k)
+			delete(a.m.garbageAt, k)
 		} else {
 			a.m.counts[k] = c
 		}
 	}
-	maps.Copy(a.m.ripe, a.ripe)
+	maps.Copy(a.m.garbageAt, a.garbageAt)
 	for id, at := range a.late {
 		lower(a.m.entriesLate, id, at)
-		a.m.entriesRipe[id] = min(a.m.entriesRipe[id], at)
+		a.m.entryGarbageAt[id] = min(a.m.entryGarbageAt[id], at)
 	}
 	a.m.view.Store(a.view)
 	a.m.mu.Unlock()
@@ -658,7 +658,7 @@ func (a *applier) commit() error {
 		clear(a.changes)
 		a.changes = a.changes[:0]
 	}
-	a.showTail()
+	a.publishMetadata()
 	a.m.publish(&a.meta)
 	return a.close()
 }
@@ -673,7 +673,7 @@ func (a *applier) close() (err error) {
 		err = errors.Join(err, a.batch.Close())
 		a.batch = nil
 	}
-	a.dirtyB, a.forked, a.freed, a.sealed, a.moved = false, false, 0, false, false
+	a.dirtyB, a.forked, a.freed, a.checkpointed, a.moved = false, false, 0, false, false
 	a.scratch.clear()
 	return err
 }
@@ -687,9 +687,9 @@ const (
 	opSet         = 1
 	opDelete      = 2
 	opDeleteRange = 3
-	opAnswer      = 4
+	opResult      = 4
 	opState       = 5
-	opRemember    = 6 // a result or outcome with its ID, as encoded in the metadata row
+	opStoreResult = 6 // a result or outcome with its ID, as encoded in the metadata row
 )
 
 func (a *applier) beginDigest(index uint64) {
@@ -716,8 +716,8 @@ func (a *applier) foldRow(op byte, key, value []byte) {
 }
 
 func (a *applier) fold(op byte, tail []byte, fields ...uint64) {
-	var room [64]byte
-	b := append(room[:0], op, byte(len(fields)), byte(len(tail)))
+	var buf [64]byte
+	b := append(buf[:0], op, byte(len(fields)), byte(len(tail)))
 	for _, f := range fields {
 		b = binary.BigEndian.AppendUint64(b, f)
 	}

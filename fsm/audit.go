@@ -46,7 +46,7 @@ func (s *auditState) decode(row []byte) error {
 	if len(row) > 0 && row[0] > smallFormat {
 		return fmt.Errorf("fsm: audit state of format %d: %w", row[0], ErrNewer)
 	}
-	r := newTailReader(row)
+	r := newMetadataReader(row)
 	r.U8()
 	s.kept, s.head, s.bytes = audit.ReadHead(&r.Reader.Reader), audit.ReadHead(&r.Reader.Reader), r.Uvarint()
 	if err := r.End(); err != nil {

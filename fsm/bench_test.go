@@ -327,9 +327,9 @@ func benchTransfers(b *testing.B, size int, reads bool, newestBytes int64) {
 				begun[g] = append(begun[g], x)
 				p, q := home(x.of[0]), home(x.of[1])
 				cs[g] = append(cs[g], Command{Time: now, Txn: &Txn{ID: x.id, Partition: p, Epoch: 1, Prepare: &Prepare{
-					Participants: []placement.PartitionID{q}, Home: p, Deadline: now + 500, Born: now, Part: part(g, x.of[0])}}})
+					Participants: []placement.PartitionID{q}, CoordinatorPartition: p, Deadline: now + 500, FirstAttempt: now, Part: part(g, x.of[0])}}})
 				cs[1-g] = append(cs[1-g], Command{Time: now, Txn: &Txn{ID: x.id, Partition: q, Epoch: 1, Prepare: &Prepare{
-					Home: p, Deadline: now + 500, Born: now, Part: part(1-g, x.of[1])}}})
+					CoordinatorPartition: p, Deadline: now + 500, FirstAttempt: now, Part: part(1-g, x.of[1])}}})
 			}
 		}
 		prepares := [2]int{len(cs[0]), len(cs[1])}

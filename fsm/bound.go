@@ -43,7 +43,7 @@ func (m *Machine) Bound(c placement.CollectionID) placement.Epoch { return m.vie
 // leader passes epoch 0, which is not checked.
 func (m *Machine) routed(c placement.CollectionID, epoch placement.Epoch) error {
 	if epoch != 0 && epoch < m.Bound(c) {
-		return refuse(api.CodeStaleEpoch, unboundDetail)
+		return newError(api.CodeStaleEpoch, unboundDetail)
 	}
 	return m.readable(c)
 }

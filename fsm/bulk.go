@@ -97,35 +97,35 @@ func partsLen(parts []PartitionPart) (size int) {
 }
 
 // decideBulk continues decideTxn for a Bulk. Only the response to the first attempt has the results of the writes.
-func (a *applier) decideBulk(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
+func (a *applier) decideBulk(at hlc.Timestamp, t *Txn) (txn.Response, error) {
 	k, b := txnKey{t.Partition, t.ID}, t.Decide.Bulk
 	intents, conflict, err := a.evaluateBulk(t, max(at, a.meta.clock+1))
 	if err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
 	if conflict != nil {
-		a.end(k, txn.Aborted)
-		return txn.Answer{State: txn.Aborted, Conflict: conflict}, nil
+		a.storeOutcome(k, txn.Aborted)
+		return txn.Response{State: txn.Aborted, Conflict: conflict}, nil
 	}
-	c, err := a.tick(at)
+	c, err := a.nextTimestamp(at)
 	for i := 0; i < len(b.Parts) && err == nil; i++ {
-		err = a.realise(b.Parts[i].Partition, b.Parts[i].Part.By, intents[i], c)
+		err = a.applyIntents(b.Parts[i].Partition, b.Parts[i].Part.By, intents[i], c)
 	}
 	if err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
-	answer := txn.Answer{State: txn.Committed, At: c}
+	response := txn.Response{State: txn.Committed, At: c}
 	requests := b.Requests
 	for i, j := range b.Documents() {
 		single := Txn{Partition: b.Parts[i].Partition, Request: &Request{ID: requests[0]}}
 		result, err := a.recordWrite(&single, &intents[i][j], c)
 		if err != nil {
-			return txn.Answer{}, err
+			return txn.Response{}, err
 		}
-		answer.Write = field.AppendBytes(answer.Write, result)
+		response.Write = field.AppendBytes(response.Write, result)
 		requests = requests[1:]
 	}
-	return answer, a.recordDecision(k, c, t.Decide.Participants)
+	return response, a.recordDecision(k, c, t.Decide.Participants)
 }
 
 // evaluateBulk returns the intents of each part, or why the writes have to run one by one.
@@ -156,12 +156,12 @@ func (a *applier) evaluateBulk(t *Txn, ts hlc.Timestamp) (intents [][]txn.Intent
 }
 
 // Results returns the result of each request, from the response of the Decide that has committed them.
-func (b *Bulk) Results(a *txn.Answer) (map[api.RequestID]Result, error) {
+func (b *Bulk) Results(a *txn.Response) (map[api.RequestID]Result, error) {
 	r := field.Reader{B: a.Write}
 	results := make(map[api.RequestID]Result, len(b.Requests))
 	for _, id := range b.Requests {
 		var result Result
-		if err := decodeAnswer(r.Bytes(len(r.B)), &result); err != nil {
+		if err := decodeResult(r.Bytes(len(r.B)), &result); err != nil {
 			return nil, err
 		}
 		results[id] = result

@@ -13,7 +13,7 @@ import (
 // changeNotifier wakes the readers of the change log when there may be new changes. It records the group clock at the
 // last write of each collection, so no version has a later timestamp. It is local to this replica, and is reset when
 // the state is reloaded.
-type changed struct {
+type changeNotifier struct {
 	mu      sync.Mutex
 	begun   hlc.Timestamp                            // guarded by mu; writes up to this timestamp are not tracked
 	last    map[placement.CollectionID]hlc.Timestamp // guarded by mu
@@ -42,7 +42,7 @@ func (w *changeWaiter) ready() {
 }
 
 // reset discards the recorded timestamps, and wakes all waiters.
-func (c *changed) reset(clock hlc.Timestamp) {
+func (c *changeNotifier) reset(clock hlc.Timestamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.begun, c.last = clock, map[placement.CollectionID]hlc.Timestamp{}
@@ -52,7 +52,7 @@ func (c *changed) reset(clock hlc.Timestamp) {
 }
 
 // after reports whether a collection may have a version after a timestamp.
-func (c *changed) after(of placement.CollectionID, at hlc.Timestamp) bool {
+func (c *changeNotifier) after(of placement.CollectionID, at hlc.Timestamp) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.begun > at || c.last[of] > at
@@ -60,7 +60,7 @@ func (c *changed) after(of placement.CollectionID, at hlc.Timestamp) bool {
 
 // note records the collections that a batch has changed. Apply calls it after the batch is readable and before it is
 // published, because the readers of columns call after once they have waited for the batch.
-func (c *changed) note(dirty map[countKey]counts, clock hlc.Timestamp) {
+func (c *changeNotifier) note(dirty map[countKey]counts, clock hlc.Timestamp) {
 	if len(dirty) == 0 {
 		return
 	}
@@ -81,7 +81,7 @@ func (c *changed) note(dirty map[countKey]counts, clock hlc.Timestamp) {
 
 // NotifyChanged signals wake whenever documents of the collections (nil: of any) may have changed after a timestamp.
 // It signals at once if they already have. wake must buffer one signal. cancel ends the notifications.
-func (m *Machine) NotifyChanged(collections []placement.CollectionID, after hlc.Timestamp, wake chan<- struct{}) (forget func()) {
+func (m *Machine) NotifyChanged(collections []placement.CollectionID, after hlc.Timestamp, wake chan<- struct{}) (cancel func()) {
 	c, w := &m.changed, &changeWaiter{collections: collections, after: after, wake: wake}
 	c.mu.Lock()
 	defer c.mu.Unlock()

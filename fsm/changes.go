@@ -33,7 +33,7 @@ import (
 const (
 	changesFormat = 1
 	// checkpointChanges is the number of changes that triggers a checkpoint at the end of the entry.
-	tailChanges = 8192
+	checkpointChanges = 8192
 )
 
 // changeList holds the part of the change log that is not checkpointed yet, in the order of the Raft log.
@@ -92,7 +92,7 @@ func (l *changeList) note(k countKey, at hlc.Timestamp, id []byte) {
 }
 
 // appendEncoded appends the changes section of a metadata row.
-func (l *changeList) appendTail(dst []byte, changes []notedChange, clock hlc.Timestamp) []byte {
+func (l *changeList) appendEncoded(dst []byte, changes []notedChange, clock hlc.Timestamp) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(changes)))
 	for i := range changes {
 		c := &changes[i]
@@ -105,7 +105,7 @@ func (l *changeList) appendTail(dst []byte, changes []notedChange, clock hlc.Tim
 }
 
 // changes reads what changeList.appendEncoded has written.
-func (r *tailReader) changes(clock hlc.Timestamp, fn func(countKey, hlc.Timestamp, []byte)) {
+func (r *metadataReader) changes(clock hlc.Timestamp, fn func(countKey, hlc.Timestamp, []byte)) {
 	for range r.Count(1+1+1+1, len(r.B)) {
 		k := countKey{placement.PartitionID(r.Uvarint32()), placement.CollectionID(r.Uvarint32())}
 		at := clock - hlc.Timestamp(r.Uvarint())
@@ -122,13 +122,13 @@ func (a *applier) noteChange(k countKey, id string, at hlc.Timestamp, late bool)
 	if a.level() < placement.Level2 || late && mutant.On(mutant.LateChangeUnnoted) {
 		return
 	}
-	a.m.tail.changes.note(k, at, stringBytes(id))
+	a.m.metadata.changes.note(k, at, stringBytes(id))
 }
 
 // checkpointChanges writes the accumulated changes to per-partition rows. It omits those at or below the history
 // horizon. It does not change the digest, because the change log is derived from the versions.
-func (a *applier) sealChanges() error {
-	l := &a.m.tail.changes
+func (a *applier) checkpointChanges() error {
+	l := &a.m.metadata.changes
 	slices.SortFunc(l.all, func(x, y notedChange) int {
 		return cmp.Or(x.key.compare(y.key), cmp.Compare(x.at, y.at), bytes.Compare(l.id(&x), l.id(&y)))
 	})
@@ -139,7 +139,7 @@ func (a *applier) sealChanges() error {
 		}
 		of := all[:n]
 		all = all[n:]
-		if a.view.isGone(k.collection) {
+		if a.view.isPurged(k.collection) {
 			continue
 		}
 		horizon := a.view.horizons.Get(k.collection)
@@ -168,13 +168,13 @@ func (a *applier) sealChanges() error {
 
 // setChanges writes one row.
 func (a *applier) setChanges(k countKey, after hlc.Timestamp, of []notedChange) error {
-	a.m.sealedUpTo.Store(max(a.m.sealedUpTo.Load(), uint64(of[len(of)-1].at)))
+	a.m.checkpointedUpTo.Store(max(a.m.checkpointedUpTo.Load(), uint64(of[len(of)-1].at)))
 	a.key = mvcc.AppendChangesKey(a.key[:0], a.m.group, k.partition, k.collection, of[len(of)-1].at, after, a.meta.applied)
 	a.row = binary.AppendUvarint(append(a.row[:0], changesFormat), uint64(len(of)))
 	for i := range of {
 		c := &of[i]
 		a.row = binary.AppendUvarint(a.row, uint64(c.at-after))
-		a.row = field.AppendBytes(a.row, a.m.tail.changes.id(c))
+		a.row = field.AppendBytes(a.row, a.m.metadata.changes.id(c))
 		after = c.at
 	}
 	return a.writer().Set(a.key, a.row)
@@ -182,7 +182,7 @@ func (a *applier) setChanges(k countKey, after hlc.Timestamp, of []notedChange) 
 
 // deleteChanges deletes a collection's change rows up to the timestamp to, in the partitions that have versions. The
 // rows up to from are already deleted.
-func (a *applier) forgetChanges(c placement.CollectionID, from, to hlc.Timestamp) error {
+func (a *applier) deleteChanges(c placement.CollectionID, from, to hlc.Timestamp) error {
 	if a.level() < placement.Level2 {
 		return nil
 	}
@@ -277,7 +277,7 @@ func (q *ChangesQuery) copyOf(body []byte) ([]byte, error) {
 }
 
 // includes reports whether the query selects a collection.
-func (q *ChangesQuery) asks(c placement.CollectionID) bool {
+func (q *ChangesQuery) includes(c placement.CollectionID) bool {
 	if q.Of != nil {
 		_, found := slices.BinarySearch(q.Of, c)
 		return found
@@ -334,10 +334,10 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := m.unbroken(v, q, partitions); err != nil {
+	if err := m.checkComplete(v, q, partitions); err != nil {
 		return nil, err
 	}
-	found, cut, err := m.positions(r, v, q, partitions, applied)
+	found, truncated, err := m.positions(r, v, q, partitions, applied)
 	if err != nil {
 		return nil, err
 	}
@@ -351,7 +351,7 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 			if mutant.On(mutant.EraseUnannounced) {
 				continue
 			}
-			return nil, refuse(api.CodeHistoryExpired, fmt.Sprintf("the ID of a document that was deleted at %s has been erased", at.Time))
+			return nil, newError(api.CodeHistoryExpired, fmt.Sprintf("the ID of a document that was deleted at %s has been erased", at.Time))
 		}
 		key = mvcc.AppendDocument(key[:0], m.group, at.Partition, at.Collection, at.ID)
 		row, there, err := r.AtTime(key, at.Time)
@@ -388,12 +388,12 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 			}
 		}
 		if size += len(d.ID) + len(d.Body) + len(change.Before.Body) + len(change.Provenance.Paths); i > 0 && size > most {
-			found, cut = found[:i], true
+			found, truncated = found[:i], true
 			break
 		}
 		page.Changes = append(page.Changes, change)
 	}
-	if page.More = cut; cut && !mutant.On(mutant.ChangesCutUnsaid) {
+	if page.More = truncated; truncated && !mutant.On(mutant.ChangesCutUnsaid) {
 		page.Until = found[len(found)-1]
 	}
 	page.Rows = r.Keys
@@ -413,11 +413,11 @@ func (m *Machine) changeReader() (r *mvcc.Reader, applied uint64, err error) {
 
 // positions returns the positions of the first changes that match a query, in order. truncated reports that there are
 // more. applied is an entry that r includes, and after which no matching change can appear.
-func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions []placement.PartitionID, applied uint64) (found []ChangePosition, cut bool, err error) {
+func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions []placement.PartitionID, applied uint64) (found []ChangePosition, truncated bool, err error) {
 	c := changeCollector{q: q, view: v, limit: cmp.Or(q.Limit, defaultChanges), to: AfterChanges(q.To)}
 	// A reader near the present needs only the entry metadata, which saves a seek in every partition. Moves also
 	// bring checkpointed rows.
-	if q.From.Time <= max(hlc.Timestamp(m.sealedUpTo.Load()), m.view.Load().shifted) {
+	if q.From.Time <= max(hlc.Timestamp(m.checkpointedUpTo.Load()), m.view.Load().ownershipChanged) {
 		for _, p := range partitions {
 			if err := c.stored(r, m.group, p); err != nil {
 				return nil, false, err
@@ -425,65 +425,65 @@ func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions
 		}
 	}
 	if !mutant.On(mutant.ChangesTailUnread) {
-		if err := c.tail(r, m.group, partitions, applied); err != nil {
+		if err := c.pending(r, m.group, partitions, applied); err != nil {
 			return nil, false, err
 		}
 	}
-	found, cut = c.first()
-	return found, cut, nil
+	found, truncated = c.first()
+	return found, truncated, nil
 }
 
 // checkComplete returns an error unless the change log has all changes that a query selects.
-func (m *Machine) unbroken(v *view, q *ChangesQuery, of []placement.PartitionID) error {
+func (m *Machine) checkComplete(v *view, q *ChangesQuery, of []placement.PartitionID) error {
 	if err := m.Err(); err != nil {
-		return refuse(api.CodeInternal, "the replica is halted")
+		return newError(api.CodeInternal, "the replica is halted")
 	}
 	switch {
-	case q.Collection != 0 && v.isGone(q.Collection):
-		return refuse(api.CodeCollectionNotFound, "the collection was dropped")
+	case q.Collection != 0 && v.isPurged(q.Collection):
+		return newError(api.CodeCollectionNotFound, "the collection was dropped")
 	case len(of) == 0: // nothing can be missing, even in a new group without history
 		return nil
 	case v.level < placement.Level2:
-		return refuse(api.CodeHistoryExpired, "the cluster's level has no order of changes yet (it rises when all nodes run this version)")
-	case behind(v.ordered, &q.From) && !mutant.On(mutant.ChangesUnbegun):
-		return refuse(api.CodeHistoryExpired, fmt.Sprintf("the order of changes begins at %s", v.ordered))
+		return newError(api.CodeHistoryExpired, "the cluster's level has no order of changes yet (it rises when all nodes run this version)")
+	case hasChangesAfter(v.changeLogStart, &q.From) && !mutant.On(mutant.ChangesUnbegun):
+		return newError(api.CodeHistoryExpired, fmt.Sprintf("the order of changes begins at %s", v.changeLogStart))
 	case mutant.On(mutant.ChangesGapUnseen):
 		return nil
 	}
 	for c, at := range v.horizons.All() {
-		if behind(at, &q.From) && q.asks(c) {
-			return refuse(api.CodeHistoryExpired, fmt.Sprintf("changes before %s are past the retention window", at))
+		if hasChangesAfter(at, &q.From) && q.includes(c) {
+			return newError(api.CodeHistoryExpired, fmt.Sprintf("changes before %s are past the retention window", at))
 		}
 	}
 	return nil
 }
 
 // hasChangesAfter reports whether a change at or before the timestamp t can sort after a position.
-func behind(t hlc.Timestamp, from *ChangePosition) bool {
+func hasChangesAfter(t hlc.Timestamp, from *ChangePosition) bool {
 	last := AfterChanges(t)
 	return t != 0 && last.Compare(from) > 0
 }
 
 // changeCollector keeps the first limit changes of those that are added, in any order.
 type changeCollector struct {
-	q     *ChangesQuery
-	view  *view
-	limit int
-	to    ChangePosition // later changes are not needed
-	found []ChangePosition
-	cut   bool // changes were omitted
+	q         *ChangesQuery
+	view      *view
+	limit     int
+	to        ChangePosition // later changes are not needed
+	found     []ChangePosition
+	truncated bool // changes were omitted
 }
 
 // wants reports whether the query selects a collection. The changes of a purged collection may still be in the entry
 // metadata, and are skipped.
 func (c *changeCollector) wants(k placement.CollectionID) bool {
-	if c.view.isGone(k) && !mutant.On(mutant.ChangesOutlive) {
+	if c.view.isPurged(k) && !mutant.On(mutant.ChangesOutlive) {
 		return false
 	}
-	return c.q.asks(k)
+	return c.q.includes(k)
 }
 
-func (c *changeCollector) see(k countKey, at hlc.Timestamp, id []byte) {
+func (c *changeCollector) add(k countKey, at hlc.Timestamp, id []byte) {
 	if at < c.q.From.Time || at > c.to.Time || len(id) == 0 { // an erased version has no ID
 		return
 	}
@@ -502,14 +502,14 @@ func (c *changeCollector) trim() {
 	c.found = slices.Compact(c.found) // see recentMetadata
 	if len(c.found) > c.limit {
 		clear(c.found[c.limit:])
-		c.found, c.cut = c.found[:c.limit], true
+		c.found, c.truncated = c.found[:c.limit], true
 		c.to = c.found[c.limit-1]
 	}
 }
 
-func (c *changeCollector) first() (found []ChangePosition, cut bool) {
+func (c *changeCollector) first() (found []ChangePosition, truncated bool) {
 	c.trim()
-	return c.found, c.cut
+	return c.found, c.truncated
 }
 
 // stored collects the checkpointed changes of a partition.
@@ -558,7 +558,7 @@ func (c *changeCollector) collection(r *mvcc.Reader, g placement.GroupID, of cou
 		if k.After < c.to.Time {
 			row, err := value()
 			if err == nil {
-				err = eachChange(&k, row, func(at hlc.Timestamp, id []byte) { c.see(of, at, id) })
+				err = eachChange(&k, row, func(at hlc.Timestamp, id []byte) { c.add(of, at, id) })
 			}
 			if err != nil {
 				return false, err
@@ -571,20 +571,20 @@ func (c *changeCollector) collection(r *mvcc.Reader, g placement.GroupID, of cou
 // recentMetadata returns the metadata rows up to an entry that can have changes from a timestamp on, unless they are
 // many. So a reader that keeps up does not read the whole ring. Later entries have no changes at a closed timestamp,
 // but one of them may have checkpointed these rows, and the reader then finds their changes twice.
-func recentTail(r *mvcc.Reader, g placement.GroupID, applied uint64, from hlc.Timestamp) (rows []tailRow, ok bool, err error) {
+func recentMetadata(r *mvcc.Reader, g placement.GroupID, applied uint64, from hlc.Timestamp) (rows []metadataRow, ok bool, err error) {
 	const most = 64
 	var key []byte
 	for index := applied; len(rows) < most; {
-		key = mvcc.AppendTailKey(key[:0], g, index)
+		key = mvcc.AppendMetadataKey(key[:0], g, index)
 		value, found, err := r.Get(key)
 		if err != nil || !found {
 			return nil, false, err
 		}
-		var t tailRow
+		var t metadataRow
 		if err := t.decode(value); err != nil || t.applied != index { // a later entry has taken the slot
 			return nil, false, err
 		}
-		if t.clock < from || t.sealed == index {
+		if t.clock < from || t.lastCheckpoint == index {
 			return rows, true, nil
 		}
 		t.rest = bytes.Clone(t.rest)
@@ -594,10 +594,10 @@ func recentTail(r *mvcc.Reader, g placement.GroupID, applied uint64, from hlc.Ti
 }
 
 // pending collects the changes that are not checkpointed yet.
-func (c *changeCollector) tail(r *mvcc.Reader, g placement.GroupID, partitions []placement.PartitionID, applied uint64) error {
-	rows, ok, err := recentTail(r, g, applied, c.q.From.Time)
+func (c *changeCollector) pending(r *mvcc.Reader, g placement.GroupID, partitions []placement.PartitionID, applied uint64) error {
+	rows, ok, err := recentMetadata(r, g, applied, c.q.From.Time)
 	if err == nil && !ok {
-		_, _, rows, err = readTail(r, g)
+		_, _, rows, err = readMetadata(r, g)
 	}
 	if err != nil {
 		return err
@@ -606,7 +606,7 @@ func (c *changeCollector) tail(r *mvcc.Reader, g placement.GroupID, partitions [
 		err := rows[i].each(func(countKey, counts) {}, func(requestKey, []byte) error { return nil }, func(txnRow, []byte) error { return nil }, func(k countKey, at hlc.Timestamp, id []byte) {
 			if c.wants(k.collection) {
 				if _, in := slices.BinarySearch(partitions, k.partition); in {
-					c.see(k, at, id)
+					c.add(k, at, id)
 				}
 			}
 		})

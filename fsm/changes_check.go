@@ -20,7 +20,7 @@ type orderSum struct {
 // see adds a version (by is 1) or a change (by is -1). rest is the version's key without the group. It ignores what
 // the change log need not have, because it is too old.
 func (o orderCheck) see(v *view, c placement.CollectionID, at hlc.Timestamp, rest []byte, by int64) {
-	if at <= v.ordered || at <= v.horizons.Get(c) {
+	if at <= v.changeLogStart || at <= v.horizons.Get(c) {
 		return
 	}
 	s := o[c]
@@ -31,7 +31,7 @@ func (o orderCheck) see(v *view, c placement.CollectionID, at hlc.Timestamp, res
 
 // changes checksums a partition's change log, and compares it with the versions. The Mark was a checkpoint, so all
 // changes are in rows.
-func (r *run) changes(p placement.PartitionID) error {
+func (r *checkRun) changes(p placement.PartitionID) error {
 	start := mvcc.AppendNumbered(nil, r.m.group, mvcc.KindChanges, uint32(p))
 	var version []byte
 	err := r.scan.Each(start, mvcc.AppendEnd(nil, start), func(key, value []byte) error {

@@ -61,7 +61,7 @@ func (r *replica) verifyChanges() {
 		}
 		return
 	}
-	begin := v.ordered
+	begin := v.changeLogStart
 	for _, at := range v.horizons.All() {
 		begin = max(begin, at)
 	}
@@ -264,8 +264,8 @@ func TestDroppedIsHeld(t *testing.T) {
 		return text
 	}
 	want := read()
-	if len(want) < 10 || len(r.Forsaken()) != 0 {
-		t.Fatalf("changes of the dropped collection: %q; forsaken are %v", want, r.Forsaken())
+	if len(want) < 10 || len(r.PurgeableCollections()) != 0 {
+		t.Fatalf("changes of the dropped collection: %q; forsaken are %v", want, r.PurgeableCollections())
 	}
 	if _, _, err := r.Count(1); codeOf(err) != api.CodeCollectionNotFound {
 		t.Errorf("a count: %v", err)
@@ -276,11 +276,11 @@ func TestDroppedIsHeld(t *testing.T) {
 		t.Errorf("later they are %q, want %q", got, want)
 	}
 	r.do(130, Command{Lease: &Lease{ID: id, At: 125, Seconds: 60}})
-	if got := r.Forsaken(); len(got) != 1 || got[0] != 1 {
+	if got := r.PurgeableCollections(); len(got) != 1 || got[0] != 1 {
 		t.Fatalf("behind the drop, forsaken are %v", got)
 	}
 	r.do(0, Command{Drop: &Drop{Collection: 1}})
-	if got := read(); got != "" || len(r.Forsaken()) != 0 || r.Stats().Rows != 0 {
+	if got := read(); got != "" || len(r.PurgeableCollections()) != 0 || r.Stats().Rows != 0 {
 		t.Errorf("there is %q left, %d rows", got, r.Stats().Rows)
 	}
 }
@@ -295,7 +295,7 @@ func TestDroppedBeforeResolved(t *testing.T) {
 	expect(t, "prepare", r.step(110, prepare(1, 1, writes(t, "late", `{}`))), txn.Prepared, 110)
 	r.do(120, Command{Drop: &Drop{Collection: 1}})
 	r.do(130, Command{Lease: &Lease{ID: id, At: 125, Seconds: 60}})
-	if got := r.Forsaken(); len(got) != 0 {
+	if got := r.PurgeableCollections(); len(got) != 0 {
 		t.Errorf("forsaken are %v before the commit is known", got)
 	}
 	expect(t, "resolve", r.step(140, Txn{ID: txnID(1), Partition: 1, Resolve: &Resolve{Commit: true, At: 128}}), txn.Done, 0)
@@ -303,7 +303,7 @@ func TestDroppedBeforeResolved(t *testing.T) {
 		t.Errorf("the feed gets %q", got)
 	}
 	r.do(150, Command{Lease: &Lease{ID: id, At: 145, Seconds: 60}})
-	if got := r.Forsaken(); len(got) != 1 {
+	if got := r.PurgeableCollections(); len(got) != 1 {
 		t.Fatalf("behind the commit, forsaken are %v", got)
 	}
 	r.do(0, Command{Drop: &Drop{Collection: 1}})
@@ -461,7 +461,7 @@ func TestChangesOfFew(t *testing.T) {
 	for range testTail { // checkpoints them
 		h.write(0, 1, api.OpPut, "b", 0)
 	}
-	from := AfterChanges(h.view.Load().ordered)
+	from := AfterChanges(h.view.Load().changeLogStart)
 	none, err := h.Changes(&ChangesQuery{Collection: 200, To: h.Clock(), From: from}) // reads the metadata
 	if err != nil {
 		t.Fatal(err)

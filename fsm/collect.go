@@ -37,11 +37,11 @@ func (a *applier) collect(c *Collect) error {
 			horizon = hlc.Max
 		}
 		a.key2 = append(binary.BigEndian.AppendUint32(a.key2[:0], uint32(a.m.group)), rest...)
-		if _, gone := a.gone[string(a.key2)]; gone {
+		if _, gone := a.collected[string(a.key2)]; gone {
 			continue
 		}
 		row, superseded, older, found, err := reader.Neighbours(a.key2, func(key []byte) bool {
-			_, gone := a.gone[string(key)]
+			_, gone := a.collected[string(key)]
 			return gone
 		})
 		if err != nil {
@@ -59,12 +59,12 @@ func (a *applier) collect(c *Collect) error {
 		if err := a.delete(a.key2); err != nil {
 			return err
 		}
-		a.gone[string(a.key2)] = struct{}{}
+		a.collected[string(a.key2)] = struct{}{}
 		ck := countKey{k.Partition, k.Collection}
 		if superseded == 0 {
 			a.m.heads.forget(a.key2[:len(a.key2)-8])
-			a.m.newest.Forget(a.key2[:len(a.key2)-8])
-			if err := a.setGone(ck, row.Version); err != nil {
+			a.m.newest.Invalidate(a.key2[:len(a.key2)-8])
+			if err := a.setCollectedVersion(ck, row.Version); err != nil {
 				return err
 			}
 		}
@@ -78,31 +78,33 @@ func (a *applier) collect(c *Collect) error {
 // collectedVersion returns the highest version number of the fully collected documents of a collection in a
 // partition, or 0. A new document continues from it. So a version number never identifies two states of one document,
 // and collected documents cost one number instead of one per ID.
-func (a *applier) goneVersion(k countKey) uint64 {
+func (a *applier) collectedVersion(k countKey) uint64 {
 	if a.level() < placement.Level2 || mutant.On(mutant.VersionAgain) {
 		return 0
 	}
-	return a.m.gone[k]
+	return a.m.collectedVersions[k]
 }
 
 // setCollectedVersion records the version number of a collected tombstone.
-func (a *applier) setGone(k countKey, version uint64) error {
-	if a.level() < placement.Level2 || version <= a.m.gone[k] {
+func (a *applier) setCollectedVersion(k countKey, version uint64) error {
+	if a.level() < placement.Level2 || version <= a.m.collectedVersions[k] {
 		return nil
 	}
-	a.m.gone[k] = version
-	a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindGone, uint32(k.partition), uint32(k.collection))
+	a.m.collectedVersions[k] = version
+	a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindCollectedVersion, uint32(k.partition),
+		uint32(k.collection))
 	a.row = appendSmall(a.row[:0], version)
 	return a.set(a.key, a.row)
 }
 
 // deleteCollectedVersion deletes the number for a dropped collection, whose ID is never reused.
-func (a *applier) forgetGone(k countKey) error {
-	if a.m.gone[k] == 0 {
+func (a *applier) deleteCollectedVersion(k countKey) error {
+	if a.m.collectedVersions[k] == 0 {
 		return nil
 	}
-	delete(a.m.gone, k)
-	a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindGone, uint32(k.partition), uint32(k.collection))
+	delete(a.m.collectedVersions, k)
+	a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindCollectedVersion, uint32(k.partition),
+		uint32(k.collection))
 	return a.delete(a.key)
 }
 
@@ -128,7 +130,7 @@ const (
 
 // maxGarbage limits the versions that one call finds in a document with a long history. Every call scans such a
 // document from its newest version. So the more versions it must pass, the more garbage it returns at once.
-const mostGarbage = 100_000
+const maxGarbage = 100_000
 
 // Sweep is the position of a scan for garbage. The zero value is the start, and FindGarbage advances it.
 type Sweep struct {
@@ -136,7 +138,7 @@ type Sweep struct {
 	doc []byte // the last finished document; nil: none in key yet
 
 	// garbageAt is the lowest horizon at which a version that the scan of key has kept becomes garbage.
-	ripe hlc.Timestamp
+	garbageAt hlc.Timestamp
 }
 
 // Garbage is what one call of FindGarbage found.
@@ -173,7 +175,7 @@ func (m *Machine) FindGarbage(s *Sweep, limits SweepLimits, keep func(placement.
 			}
 		}
 		if k != s.key || s.doc == nil {
-			*s = Sweep{key: k, ripe: clock + 1}
+			*s = Sweep{key: k, garbageAt: clock + 1}
 		}
 		kept := uint32(0)
 		if keep != nil {
@@ -184,7 +186,7 @@ func (m *Machine) FindGarbage(s *Sweep, limits SweepLimits, keep func(placement.
 			return g, err
 		}
 		m.mu.Lock()
-		m.ripe[k] = s.ripe
+		m.garbageAt[k] = s.garbageAt
 		m.mu.Unlock()
 	}
 	*s = Sweep{}
@@ -199,12 +201,12 @@ func (m *Machine) superseded(v *view, from countKey) []countKey {
 	defer m.mu.RUnlock()
 	var keys []countKey
 	for k := range m.sums.superseded {
-		if _, leaving := m.departing.Load(k.partition); leaving {
+		if _, leaving := m.exports.Load(k.partition); leaving {
 			continue
 		}
 		_, owned := v.since[k.partition]
 		horizon := v.horizons.Get(k.collection)
-		if owned && horizon != 0 && m.ripe[k] <= horizon && k.compare(from) >= 0 {
+		if owned && horizon != 0 && m.garbageAt[k] <= horizon && k.compare(from) >= 0 {
 			keys = append(keys, k)
 		}
 	}
@@ -234,7 +236,7 @@ func (m *Machine) sweepOne(r *mvcc.Reader, s *Sweep, limits SweepLimits, horizon
 	found := func(ts hlc.Timestamp) {
 		key := mvcc.AppendTime(bytes.Clone(doc[groupBytes:]), ts)
 		g.add(key)
-		s.ripe = 0 // until a later sweep finds it deleted
+		s.garbageAt = 0 // until a later sweep finds it deleted
 	}
 	// endDoc lists a document's garbage. It includes a newest tombstone if no older version stays.
 	endDoc := func() {
@@ -258,7 +260,7 @@ func (m *Machine) sweepOne(r *mvcc.Reader, s *Sweep, limits SweepLimits, horizon
 			}
 			doc = append(doc[:0], v.Doc...)
 			nth, left, tombstone, garbage = 0, 0, 0, garbage[:0]
-		} else if g.Versions+len(garbage) >= max(2*limits.Find, min(g.Visited/16, mostGarbage)) {
+		} else if g.Versions+len(garbage) >= max(2*limits.Find, min(g.Visited/16, maxGarbage)) {
 			long = true
 			return false, nil
 		}
@@ -276,7 +278,7 @@ func (m *Machine) sweepOne(r *mvcc.Reader, s *Sweep, limits SweepLimits, horizon
 			garbage = append(garbage, v.Time) // all older versions are garbage too
 		default:
 			left++
-			s.ripe = min(s.ripe, newer)
+			s.garbageAt = min(s.garbageAt, newer)
 		}
 		newer = v.Time
 		nth++

@@ -29,19 +29,19 @@ const (
 
 // columns holds the columns of a range at the snapshot's timestamp.
 type columns struct {
-	s      *snapshot
-	in     int
-	key    mvcc.ColumnKey // without the partition
-	since  map[placement.PartitionID]placement.Epoch
-	part   index.Part
-	places []placement.PartitionID
-	of     []*mvcc.Column // parallel to partitions; nil: not cached
-	body   []byte         // scratch
+	s          *snapshot
+	in         int
+	key        mvcc.ColumnKey // without the partition
+	since      map[placement.PartitionID]placement.Epoch
+	part       index.Part
+	partitions []placement.PartitionID
+	of         []*mvcc.Column // parallel to partitions; nil: not cached
+	body       []byte         // scratch
 }
 
 // columnsOf returns the columns of a range, or nil if the range is not read from columns.
 func (s *snapshot) columnsOf(in int) (*columns, error) {
-	if s.visit == nil {
+	if s.readState == nil {
 		return nil, errClosed
 	}
 	r := &s.of.Ranges[in]
@@ -51,7 +51,7 @@ func (s *snapshot) columnsOf(in int) (*columns, error) {
 	if s.columns != nil && s.columns.in == in {
 		return s.columns, nil
 	}
-	life := s.m.columnLife.Load()
+	generation := s.m.columnGeneration.Load()
 	scan, err := s.scan(in)
 	if err != nil {
 		return nil, err
@@ -61,9 +61,9 @@ func (s *snapshot) columnsOf(in int) (*columns, error) {
 	}
 	s.skipEmpty(scan)
 	paths := slices.Compact(slices.Sorted(slices.Values(r.Reads)))
-	c := &columns{s: s, in: in, since: s.m.view.Load().since, part: index.PartOf(paths), places: scan.Partitions}
-	c.key = mvcc.ColumnKey{Life: life, Collection: r.Collection, Fields: strings.Join(paths, "\x00")}
-	for i := range c.places {
+	c := &columns{s: s, in: in, since: s.m.view.Load().since, part: index.PartOf(paths), partitions: scan.Partitions}
+	c.key = mvcc.ColumnKey{Generation: generation, Collection: r.Collection, Fields: strings.Join(paths, "\x00")}
+	for i := range c.partitions {
 		c.of = append(c.of, c.memory().Get(c.keyOf(i)))
 	}
 	if err := c.update(); err != nil {
@@ -77,7 +77,7 @@ func (c *columns) memory() *mvcc.ColumnMemory { return c.s.m.engine.Columns() }
 
 func (c *columns) keyOf(i int) mvcc.ColumnKey {
 	k := c.key
-	k.Partition, k.Since = c.places[i], c.since[c.places[i]]
+	k.Partition, k.Since = c.partitions[i], c.since[c.partitions[i]]
 	return k
 }
 
@@ -96,7 +96,7 @@ func (c *columns) update() error {
 	if from == to {
 		return nil
 	}
-	q := ChangesQuery{Partitions: c.places, Collection: c.key.Collection, From: AfterChanges(from), To: to, Limit: max(docs/docsPerChange, fewChanges)}
+	q := ChangesQuery{Partitions: c.partitions, Collection: c.key.Collection, From: AfterChanges(from), To: to, Limit: max(docs/docsPerChange, fewChanges)}
 	changed, known, err := c.s.m.changedIDs(&q, c.since)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func (c *columns) update() error {
 			continue
 		}
 		if c.of[i] = nil; known {
-			if c.of[i], err = c.patched(old, c.places[i], changed[c.places[i]]); err != nil {
+			if c.of[i], err = c.patched(old, c.partitions[i], changed[c.partitions[i]]); err != nil {
 				return err
 			}
 		}
@@ -133,11 +133,11 @@ func (m *Machine) changedIDs(q *ChangesQuery, since map[placement.PartitionID]pl
 	defer func() { err = errors.Join(err, r.Close()) }()
 	v := m.view.Load() // after the reader: horizons rise before rows are deleted
 	moved := func(p placement.PartitionID) bool { return !v.check(p, since[p]) }
-	if m.unbroken(v, q, q.Partitions) != nil || slices.ContainsFunc(q.Partitions, moved) {
+	if m.checkComplete(v, q, q.Partitions) != nil || slices.ContainsFunc(q.Partitions, moved) {
 		return nil, false, nil
 	}
-	found, cut, err := m.positions(r, v, q, q.Partitions, applied)
-	if err != nil || cut && !mutant.On(mutant.ColumnsChangesCut) {
+	found, truncated, err := m.positions(r, v, q, q.Partitions, applied)
+	if err != nil || truncated && !mutant.On(mutant.ColumnsChangesCut) {
 		return nil, false, err
 	}
 	ids = map[placement.PartitionID][]string{}
@@ -173,7 +173,7 @@ func (c *columns) patched(old *mvcc.Column, p placement.PartitionID, changed []s
 				b.Add(other, body)
 			}
 		}
-		s.pace()
+		s.throttle()
 		s.key = mvcc.AppendDocument(s.key[:0], s.m.group, p, c.key.Collection, id)
 		row, found, err := s.reader.AtTime(s.key, s.at)
 		if err != nil {
@@ -224,15 +224,15 @@ func (s *snapshot) InColumns(in int) (bool, error) {
 // each implements Snapshot.ByPartition. It builds columns for the partitions that it reads completely from the
 // engine.
 func (c *columns) each(scan mvcc.Scan, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) (err error) {
-	if inside != "" && len(c.places) > 0 && c.places[0] != scan.Partitions[0] { // it belongs to a partition without rows
+	if inside != "" && len(c.partitions) > 0 && c.partitions[0] != scan.Partitions[0] { // it belongs to a partition without rows
 		inside = ""
 	}
 	more := true
-	for i := 0; i < len(c.places) && more && err == nil; i, inside = i+1, "" {
+	for i := 0; i < len(c.partitions) && more && err == nil; i, inside = i+1, "" {
 		if c.of[i] != nil {
 			more = c.fromMemory(i, inside, fn)
 		} else {
-			scan.Partitions = c.places[i : i+1]
+			scan.Partitions = c.partitions[i : i+1]
 			more, err = c.fromEngine(i, &scan, inside, fn)
 		}
 	}
@@ -240,13 +240,13 @@ func (c *columns) each(scan mvcc.Scan, inside string, fn func(placement.Partitio
 }
 
 func (c *columns) fromMemory(i int, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) (more bool) {
-	s, p, column := c.s, c.places[i], c.of[i]
+	s, p, column := c.s, c.partitions[i], c.of[i]
 	first := sort.Search(column.Len(), func(n int) bool { id, _ := column.Row(n); return id > inside })
 	var d api.Document
 	for n := first; n < column.Len(); n++ {
 		d.ID, d.Body = column.Row(n)
-		s.pace()
-		s.recent, s.given, s.bytes = s.recent+1, s.given+1, s.bytes+uint64(len(d.Body))
+		s.throttle()
+		s.recent, s.returned, s.bytes = s.recent+1, s.returned+1, s.bytes+uint64(len(d.Body))
 		if !fn(p, &d) {
 			return false
 		}
@@ -272,17 +272,18 @@ func (c *columns) fromEngine(i int, scan *mvcc.Scan, inside string, fn func(plac
 }
 
 // columnFiller builds the missing columns from the entries of an index scan. A nil columnFiller builds none.
-type filling struct {
+type columnFiller struct {
 	*columns
 	builders []*mvcc.ColumnBuilder // parallel to partitions; nil: no new column
 }
 
 // newColumnFiller returns nil unless the scan visits every document once, and the entries store all fields that are
 // read.
-func (s *snapshot) fillingOf(in int, x *plan.Index, keys *index.Range) (*filling, error) {
+func (s *snapshot) newColumnFiller(in int, x *plan.Index, keys *index.Range) (*columnFiller, error) {
 	reads := s.of.Ranges[in].Reads
 	if reads == nil || !bytes.Equal(keys.From, index.All.From) || !bytes.Equal(keys.To, index.All.To) ||
-		x.Traits&(index.Many|index.Wild) != 0 || (x.Spec().Sparse || x.Partial()) && !mutant.On(mutant.ColumnOfSome) ||
+		x.Traits&(index.Multikey|index.Overflow) != 0 ||
+		(x.Spec().Sparse || x.Partial()) && !mutant.On(mutant.ColumnOfSome) ||
 		len(x.Spec().Include) == 0 || slices.ContainsFunc(reads, func(path string) bool { return !x.Stores(path) }) {
 		return nil, nil
 	}
@@ -290,7 +291,7 @@ func (s *snapshot) fillingOf(in int, x *plan.Index, keys *index.Range) (*filling
 	if c == nil {
 		return nil, err
 	}
-	f := &filling{c, make([]*mvcc.ColumnBuilder, len(c.places))}
+	f := &columnFiller{c, make([]*mvcc.ColumnBuilder, len(c.partitions))}
 	for i := range f.builders {
 		if c.of[i] == nil {
 			f.builders[i] = c.builder(i)
@@ -299,11 +300,11 @@ func (s *snapshot) fillingOf(in int, x *plan.Index, keys *index.Range) (*filling
 	return f, nil
 }
 
-func (f *filling) see(e *IndexEntry) {
+func (f *columnFiller) see(e *IndexEntry) {
 	if f == nil {
 		return
 	}
-	i, ok := slices.BinarySearch(f.places, e.Partition)
+	i, ok := slices.BinarySearch(f.partitions, e.Partition)
 	if !ok || f.builders[i] == nil || f.builders[i].Failed() {
 		return
 	}
@@ -314,7 +315,7 @@ func (f *filling) see(e *IndexEntry) {
 }
 
 // end caches the columns if the scan has visited all entries.
-func (f *filling) end(all bool) {
+func (f *columnFiller) end(all bool) {
 	if f == nil {
 		return
 	}

@@ -23,13 +23,13 @@ import (
 // the unique index entries, because only the changes of a retained collection are read.
 
 func (a *applier) drop(d *Drop) error {
-	at, kept := a.view.kept[d.Collection]
+	at, kept := a.view.retained[d.Collection]
 	if a.view.dropped.Has(d.Collection) && !kept {
 		return nil
 	}
 	if !kept {
 		at = a.meta.clock
-		if a.level() >= placement.Level3 && a.m.held.writes(d.Collection) {
+		if a.level() >= placement.Level3 && a.m.txns.writes(d.Collection) {
 			at = max(at, a.meta.ceiling) // prepared writes have no timestamp yet
 		}
 		if a.level() >= placement.Level4 {
@@ -42,15 +42,15 @@ func (a *applier) drop(d *Drop) error {
 			}
 		}
 	}
-	keep := a.view.holds(at) && !d.Unheld && !mutant.On(mutant.DropUnheld)
+	keep := a.view.leaseRetains(at) && !d.IgnoreLeases && !mutant.On(mutant.DropUnheld)
 	if kept && keep {
 		return nil
 	}
 	v := a.fork()
 	v.dropped.Set(d.Collection, struct{}{})
 	a.row = appendSmall(a.row[:0])
-	if delete(v.kept, d.Collection); keep {
-		v.kept[d.Collection] = at
+	if delete(v.retained, d.Collection); keep {
+		v.retained[d.Collection] = at
 		a.row = appendSmall(a.row[:0], uint64(at))
 	}
 	a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindDropped, uint32(d.Collection))
@@ -82,7 +82,7 @@ func (a *applier) drop(d *Drop) error {
 // keepDropped retains the rows of a dropped collection that a move has brought, if a lease on all collections needs
 // them. The group itself may have retained nothing, or only up to an earlier timestamp.
 func (a *applier) keepDropped(c placement.CollectionID) error {
-	if !a.view.dropped.Has(c) || !a.view.holds(a.meta.clock) || mutant.On(mutant.DropUnheld) {
+	if !a.view.dropped.Has(c) || !a.view.leaseRetains(a.meta.clock) || mutant.On(mutant.DropUnheld) {
 		return nil
 	}
 	return a.keepUntil(c, a.meta.clock)
@@ -90,14 +90,14 @@ func (a *applier) keepDropped(c placement.CollectionID) error {
 
 // keepUntil retains a dropped collection for the leases that are older than at.
 func (a *applier) keepUntil(c placement.CollectionID, at hlc.Timestamp) error {
-	a.fork().kept[c] = at
+	a.fork().retained[c] = at
 	a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindDropped, uint32(c))
 	a.row = appendSmall(a.row[:0], uint64(at))
 	return a.set(a.key, a.row)
 }
 
 // leaseRetains reports whether a live lease on all collections is older than at.
-func (v *view) holds(at hlc.Timestamp) bool {
+func (v *view) leaseRetains(at hlc.Timestamp) bool {
 	for id, l := range v.leases {
 		if id.Collection == 0 && l.Ended == LeaseLive && l.At < at {
 			return true
@@ -107,17 +107,17 @@ func (v *view) holds(at hlc.Timestamp) bool {
 }
 
 // isPurged reports whether a collection was dropped and is not retained.
-func (v *view) isGone(c placement.CollectionID) bool {
-	_, kept := v.kept[c]
+func (v *view) isPurged(c placement.CollectionID) bool {
+	_, kept := v.retained[c]
 	return !kept && v.isDropped(c)
 }
 
 // PurgeableCollections returns the retained dropped collections that no lease and no prepared transaction needs any
 // more.
-func (m *Machine) Forsaken() (all []placement.CollectionID) {
+func (m *Machine) PurgeableCollections() (all []placement.CollectionID) {
 	v := m.view.Load()
-	for c, at := range v.kept {
-		if !v.holds(at) && len(m.IntentsIn(&Range{Collection: c})) == 0 {
+	for c, at := range v.retained {
+		if !v.leaseRetains(at) && len(m.IntentsIn(&Range{Collection: c})) == 0 {
 			all = append(all, c)
 		}
 	}

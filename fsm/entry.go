@@ -71,24 +71,24 @@ const MaxCommands = 1024
 type commandKind uint8
 
 const (
-	kindWrite   commandKind = 1
-	kindOwn     commandKind = 2
-	kindCeiling commandKind = 3
-	kindHorizon commandKind = 4
-	kindCollect commandKind = 5
-	kindDrop    commandKind = 6
-	kindDigest  commandKind = 7
-	kindMark    commandKind = 8
-	kindPromise commandKind = 9
-	kindRaise   commandKind = 10
-	kindLease   commandKind = 11
-	kindEnd     commandKind = 12 // ends a lease
-	kindMoment  commandKind = 13
+	kindWrite          commandKind = 1
+	kindOwn            commandKind = 2
+	kindCeiling        commandKind = 3
+	kindHorizon        commandKind = 4
+	kindCollect        commandKind = 5
+	kindDrop           commandKind = 6
+	kindDigest         commandKind = 7
+	kindMark           commandKind = 8
+	kindCloseTimestamp commandKind = 9
+	kindRaise          commandKind = 10
+	kindLease          commandKind = 11
+	kindEnd            commandKind = 12 // ends a lease
+	kindTimeMarker     commandKind = 13
 
 	kindPrepare commandKind = 16
 	kindDecide  commandKind = 17
 	kindResolve commandKind = 18
-	kindSettle  commandKind = 19
+	kindPushTxn commandKind = 19
 	kindCommit  commandKind = 20
 	kindForget  commandKind = 21
 	kindStage   commandKind = 22
@@ -118,8 +118,8 @@ const (
 	// kindSetBound is kindSetAudited, whose name may be empty, and the bound; from cluster level 4 on.
 	kindSetBound commandKind = 45
 	// From cluster level 4 on:
-	kindErase      commandKind = 46
-	kindDropUnheld commandKind = 47
+	kindErase            commandKind = 46
+	kindDropIgnoreLeases commandKind = 47
 	// From cluster level 5 on:
 	kindDecideBulk commandKind = 48
 
@@ -167,7 +167,7 @@ func AppendEntry(dst []byte, commands []Command) ([]byte, error) {
 // is batched with others.
 func (c *Command) Check() error {
 	set := 0
-	for _, s := range [...]bool{c.Write != nil, c.Own != nil, c.Ceiling != nil, c.Horizon != nil, c.Collect != nil, c.Drop != nil, c.Digest != nil, c.Mark != nil, c.Promise != nil, c.Txn != nil, c.Raise != nil, c.Lease != nil, c.EndLease != nil, c.Moment != nil, c.SetIndexes != nil, c.BuildIndex != nil, c.Move != nil, c.Audit != nil, c.TrimAudit != nil, c.Erase != nil} {
+	for _, s := range [...]bool{c.Write != nil, c.Own != nil, c.Ceiling != nil, c.Horizon != nil, c.Collect != nil, c.Drop != nil, c.Digest != nil, c.Mark != nil, c.CloseTimestamp != nil, c.Txn != nil, c.Raise != nil, c.Lease != nil, c.EndLease != nil, c.TimeMarker != nil, c.SetIndexes != nil, c.BuildIndex != nil, c.Move != nil, c.Audit != nil, c.TrimAudit != nil, c.Erase != nil} {
 		if s {
 			set++
 		}
@@ -204,8 +204,8 @@ func (c *Command) EncodedLen() int {
 		return minWrite + 11*varints + len(c.Write.Item.ID) + len(c.Write.Item.Body) + len(c.Write.By) + len(c.Write.Paths)
 	case c.Own != nil:
 		return commandHead + 2*varints + 5*len(c.Own.Partitions)
-	case c.Promise != nil:
-		return commandHead + 8 + 2*varints + 5*len(c.Promise.Partitions)
+	case c.CloseTimestamp != nil:
+		return commandHead + 8 + 2*varints + 5*len(c.CloseTimestamp.Partitions)
 	case c.Horizon != nil:
 		return commandHead + 8 + varints + 13*len(c.Horizon.History)
 	case c.Collect != nil:
@@ -214,8 +214,8 @@ func (c *Command) EncodedLen() int {
 			n += varints + len(k)
 		}
 		return n
-	case c.Moment != nil:
-		return commandHead + momentBytes
+	case c.TimeMarker != nil:
+		return commandHead + timeMarkerBytes
 	case c.Txn != nil:
 		return commandHead + c.Txn.encodedLen()
 	case c.Mark != nil:
@@ -300,12 +300,12 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 	case c.Ceiling != nil:
 		head(kindCeiling)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(c.Ceiling.To))
-	case c.Promise != nil:
-		head(kindPromise)
-		dst = binary.BigEndian.AppendUint64(dst, uint64(c.Promise.To))
-		dst = binary.AppendUvarint(dst, uint64(c.Promise.Epoch))
-		dst = binary.AppendUvarint(dst, uint64(len(c.Promise.Partitions)))
-		for _, p := range c.Promise.Partitions {
+	case c.CloseTimestamp != nil:
+		head(kindCloseTimestamp)
+		dst = binary.BigEndian.AppendUint64(dst, uint64(c.CloseTimestamp.To))
+		dst = binary.AppendUvarint(dst, uint64(c.CloseTimestamp.Epoch))
+		dst = binary.AppendUvarint(dst, uint64(len(c.CloseTimestamp.Partitions)))
+		for _, p := range c.CloseTimestamp.Partitions {
 			dst = binary.AppendUvarint(dst, uint64(p))
 		}
 	case c.Horizon != nil:
@@ -316,9 +316,9 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 			dst = binary.AppendUvarint(dst, uint64(h.Collection))
 			dst = binary.BigEndian.AppendUint64(dst, uint64(h.At))
 		}
-	case c.Moment != nil:
-		head(kindMoment)
-		dst = appendMoment(dst, c.Moment)
+	case c.TimeMarker != nil:
+		head(kindTimeMarker)
+		dst = appendTimeMarker(dst, c.TimeMarker)
 	case c.Collect != nil:
 		head(kindCollect)
 		dst = binary.AppendUvarint(dst, uint64(len(c.Collect.Keys)))
@@ -329,8 +329,8 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 			dst = field.AppendBytes(dst, k)
 		}
 	case c.Drop != nil:
-		if c.Drop.Unheld {
-			head(kindDropUnheld)
+		if c.Drop.IgnoreLeases {
+			head(kindDropIgnoreLeases)
 		} else {
 			head(kindDrop)
 		}
@@ -403,7 +403,7 @@ type entryDecoder struct {
 	txn.Reader
 	commands []Command
 	writes   []Write
-	txns     []txnRoom
+	txns     []txnBuffer
 }
 
 func (d *entryDecoder) decode(data []byte) ([]Command, error) {
@@ -461,13 +461,13 @@ func (d *entryDecoder) command() {
 		c.Own = o
 	case kindCeiling:
 		c.Ceiling = &Ceiling{To: d.Time()}
-	case kindPromise:
-		k := &Promise{To: d.Time(), Epoch: placement.Epoch(d.Uvarint())}
+	case kindCloseTimestamp:
+		k := &CloseTimestamp{To: d.Time(), Epoch: placement.Epoch(d.Uvarint())}
 		k.Partitions = make([]placement.PartitionID, 0, d.Count(1, len(d.B)))
 		for range cap(k.Partitions) {
 			k.Partitions = append(k.Partitions, placement.PartitionID(d.Uvarint32()))
 		}
-		c.Promise = k
+		c.CloseTimestamp = k
 	case kindHorizon:
 		h := &Horizon{RequestIDs: d.Time()}
 		h.History = make([]HistoryHorizon, 0, d.Count(9, len(d.B)))
@@ -475,17 +475,17 @@ func (d *entryDecoder) command() {
 			h.History = append(h.History, HistoryHorizon{Collection: placement.CollectionID(d.Uvarint32()), At: d.Time()})
 		}
 		c.Horizon = h
-	case kindMoment:
-		b := d.Take(momentBytes)
+	case kindTimeMarker:
+		b := d.Take(timeMarkerBytes)
 		if b == nil {
 			return
 		}
-		m, err := decodeMoment(b)
+		m, err := decodeTimeMarker(b)
 		if err != nil {
 			d.Fail(err)
 			return
 		}
-		c.Moment = &m
+		c.TimeMarker = &m
 	case kindCollect:
 		k := &Collect{Keys: make([][]byte, 0, d.Count(1, len(d.B)))}
 		for range cap(k.Keys) {
@@ -494,8 +494,8 @@ func (d *entryDecoder) command() {
 		c.Collect = k
 	case kindErase:
 		c.Erase = d.erase()
-	case kindDrop, kindDropUnheld:
-		c.Drop = &Drop{Collection: placement.CollectionID(d.Uvarint32()), Unheld: kind == kindDropUnheld}
+	case kindDrop, kindDropIgnoreLeases:
+		c.Drop = &Drop{Collection: placement.CollectionID(d.Uvarint32()), IgnoreLeases: kind == kindDropIgnoreLeases}
 	case kindDigest:
 		c.Digest = &Digest{At: d.Uvarint(), Value: d.U64()}
 	case kindRaise:
@@ -519,7 +519,7 @@ func (d *entryDecoder) command() {
 		c.Audit = d.audit()
 	case kindTrimAudit:
 		c.TrimAudit = &TrimAudit{To: d.Uvarint()}
-	case kindPrepare, kindDecide, kindResolve, kindSettle, kindCommit, kindForget, kindCommitWrite, kindDecideWrite,
+	case kindPrepare, kindDecide, kindResolve, kindPushTxn, kindCommit, kindForget, kindCommitWrite, kindDecideWrite,
 		kindDecideBulk, kindStage, kindConfirm, kindReject, kindPoll:
 		c.Txn = d.txn(kind)
 	default:

@@ -41,24 +41,24 @@ func everyCommand() []Command {
 		{Drop: &Drop{Collection: 4}},
 		{Digest: &Digest{At: 1000, Value: 0xdeadbeefcafef00d}},
 		{Time: 6, Mark: &Mark{ID: id.Random, State: true, From: 3, To: 271, Bucket: 256, RateKiB: 32 << 10}},
-		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 270, Epoch: 12, Prepare: &Prepare{Home: 3, Deadline: 9, Born: 8, Part: testPart(doc)}}},
+		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 270, Epoch: 12, Prepare: &Prepare{CoordinatorPartition: 3, Deadline: 9, FirstAttempt: 8, Part: testPart(doc)}}},
 		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Decide: &Decide{MaxP: 77, Participants: []placement.PartitionID{270, 1}, Part: testPart(doc)}}},
 		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 270, Epoch: 12, Resolve: &Resolve{Commit: true, At: 78}}},
-		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Settle: &Settle{Abort: true, Raise: 5}}},
+		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Push: &PushTxn{Abort: true, Raise: 5}}},
 		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Commit: &Commit{Parts: []PartitionPart{{3, testPart(doc)}, {4, txn.Part{Reads: []txn.Read{{Collection: 1, ID: "x", At: 4}}}}}}}},
 		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Forget: &Forget{}}},
-		{Time: 8, Promise: &Promise{To: 0x1122334455667788, Epoch: 12, Partitions: []placement.PartitionID{0, 128, 270}}},
+		{Time: 8, CloseTimestamp: &CloseTimestamp{To: 0x1122334455667788, Epoch: 12, Partitions: []placement.PartitionID{0, 128, 270}}},
 		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Request: &Request{ID: id, KeepDoc: true}, Decide: &Decide{MaxP: 77, Participants: []placement.PartitionID{270, 1}, Part: testPart(doc)}}},
 		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Request: &Request{ID: id}, Commit: &Commit{Parts: []PartitionPart{{1, txn.Part{}}, {3, testPart(doc)}}}}},
-		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Request: &Request{ID: id, Refused: &Refused{Code: api.CodeDuplicateValue, Version: 300, Detail: "why"}}, Commit: &Commit{Parts: []PartitionPart{{3, txn.Part{Reads: []txn.Read{{Collection: 1, ID: "x", At: 4}}}}}}}},
-		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Prepare: &Prepare{Participants: []placement.PartitionID{270, 1}, Home: 3, Deadline: 9, Born: 8, Part: testPart(doc)}}},
+		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Request: &Request{ID: id, Rejected: &RejectedWrite{Code: api.CodeDuplicateValue, Version: 300, Detail: "why"}}, Commit: &Commit{Parts: []PartitionPart{{3, txn.Part{Reads: []txn.Read{{Collection: 1, ID: "x", At: 4}}}}}}}},
+		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Prepare: &Prepare{Participants: []placement.PartitionID{270, 1}, CoordinatorPartition: 3, Deadline: 9, FirstAttempt: 8, Part: testPart(doc)}}},
 		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Confirm: &Confirm{At: 78}}},
 		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 3, Epoch: 12, Reject: &Reject{}}},
 		{Time: 7, Txn: &Txn{ID: txn.ID(id), Partition: 270, Epoch: 12, Poll: &Poll{Deny: true, Raise: 5}}},
 		{Raise: &Raise{To: placement.Level2}},
 		{Time: 7, Lease: &Lease{ID: LeaseID{Reader: id.Random, Collection: 9}, At: 77, Seconds: 60, Quota: 1 << 40, Owner: "an export"}},
 		{Time: 7, EndLease: &EndLease{ID: LeaseID{Reader: id.Random, Collection: 9}, Renewals: 300, Why: LeaseExpired}},
-		{Moment: &Moment{Elapsed: 90 * time.Minute, Clock: 8, Youngest: 9}},
+		{TimeMarker: &TimeMarker{Elapsed: 90 * time.Minute, Clock: 8, NewestRequest: 9}},
 		{SetIndexes: &SetIndexes{Collection: 9, At: 300, Epoch: 7, Indexes: []IndexDefinition{
 			{ID: 4, Spec: api.IndexSpec{Name: "e", Fields: []api.IndexField{{Path: "e", Hashed: true}}, Unique: true, Expires: true, ExpireAfter: 300, Collation: []byte{0x80}, Projection: []byte{0x80}}},
 			{ID: 1, Spec: api.IndexSpec{Name: "a_1", Fields: []api.IndexField{{Path: "a"}}}},
@@ -69,7 +69,7 @@ func everyCommand() []Command {
 		{Time: 7, Move: &Move{Partition: 270, Number: 300, Rows: &MoveRows{Seq: 1, Rows: []byte{1, 2, 3}}}},
 		{Time: 7, Move: &Move{Partition: 270, Number: 300, Fence: &MoveFence{To: 4}}},
 		{Time: 7, Move: &Move{Partition: 270, Number: 300, Finish: &MoveFinish{Seq: 300, Sum: 9, State: MoveState{
-			Level: placement.Level2, Clock: 8, Requests: 7, Youngest: 6, Ordered: 5,
+			Level: placement.Level2, Clock: 8, Requests: 7, NewestRequest: 6, Ordered: 5,
 			History: []HistoryHorizon{{Collection: 1, At: 8}}, Indexes: []MoveIndexes{{Collection: 9, At: 300}},
 			Leases: []Lease{{ID: LeaseID{Reader: id.Random, Collection: 9}, At: 77, Seconds: 60, Quota: 1 << 40, Owner: "an export"}},
 		}}}},
@@ -147,13 +147,13 @@ func TestFormats(t *testing.T) {
 	line("key document", mvcc.AppendTime(doc, 0x1122334455667788))
 	line("key request", mvcc.AppendRequestKey(nil, 3, 270, 9, &random))
 	line("key transaction", mvcc.AppendTxnKey(nil, 3, 270, mvcc.RolePrepared, 9, &random))
-	line("key tail", mvcc.AppendTailKey(nil, 3, 1025))
-	line("key answers", mvcc.AppendAnswersKey(nil, 3, 270, 9, 8, 7))
+	line("key tail", mvcc.AppendMetadataKey(nil, 3, 1025))
+	line("key answers", mvcc.AppendResultsKey(nil, 3, 270, 9, 8, 7))
 	line("key owned", mvcc.AppendNumbered(nil, 3, mvcc.KindOwned, 270))
 	line("key counts", mvcc.AppendNumbered(nil, 3, mvcc.KindCounts, 270, 5))
 	line("key dropped", mvcc.AppendNumbered(nil, 3, mvcc.KindDropped, 5))
 	line("key horizon", mvcc.AppendNumbered(nil, 3, mvcc.KindHorizon, 5))
-	line("key moments", mvcc.AppendNumbered(nil, 3, mvcc.KindMoments))
+	line("key moments", mvcc.AppendNumbered(nil, 3, mvcc.KindTimeMarkers))
 	line("row document", mvcc.AppendRow(nil, &mvcc.Row{Version: 300, Created: 9, Body: []byte{0x80}}))
 	line("row tombstone", mvcc.AppendRow(nil, &mvcc.Row{Version: 2, Created: 9, Deleted: true}))
 	for _, r := range writtenTail(t, placement.Level1) {
@@ -161,17 +161,17 @@ func TestFormats(t *testing.T) {
 	}
 	line("key changes", mvcc.AppendChangesKey(nil, 3, 270, 5, 9, 8, 7))
 	for _, r := range writtenTail(t, placement.Level2) {
-		if r.value[0] == tailFormat {
+		if r.value[0] == metadataFormat {
 			line("row at level 2 "+r.name, r.value)
 		}
 	}
 	line("row counts", (&counts{docs: 1, bytes: 2, rows: 3}).append(nil))
 	line("row owned, horizon", appendSmall(nil, 7))
 	line("row dropped", appendSmall(nil))
-	line("answer", appendAnswer(nil, &Result{Wire: api.WriteResult{Version: 4, Time: 5, CreatedAt: 6, Created: true, Doc: []byte{0x80}}}, true))
-	line("answer, refused", appendAnswer(nil, &Result{Wire: api.WriteResult{Error: &api.Error{Code: api.CodeUpdateFailed, Version: 4}}, Detail: "why"}, false))
-	line("end, done", appendEnd(nil, txn.Done))
-	line("end, aborted", appendEnd(nil, txn.Aborted))
+	line("answer", appendResult(nil, &Result{Wire: api.WriteResult{Version: 4, Time: 5, CreatedAt: 6, Created: true, Doc: []byte{0x80}}}, true))
+	line("answer, refused", appendResult(nil, &Result{Wire: api.WriteResult{Error: &api.Error{Code: api.CodeUpdateFailed, Version: 4}}, Detail: "why"}, false))
+	line("end, done", appendOutcome(nil, txn.Done))
+	line("end, aborted", appendOutcome(nil, txn.Aborted))
 
 	const path = "../testdata/formats/fsm-v1.txt"
 	got := b.String()
@@ -333,7 +333,7 @@ func FuzzApply(f *testing.F) {
 func FuzzDecodeRows(f *testing.F) {
 	f.Add((&meta{applied: 1}).append(nil))
 	f.Add((&counts{docs: 1}).append(nil))
-	f.Add(appendAnswer(nil, &Result{Wire: api.WriteResult{Version: 1, Doc: []byte{0x80}}}, true))
+	f.Add(appendResult(nil, &Result{Wire: api.WriteResult{Version: 1, Doc: []byte{0x80}}}, true))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var m meta
 		if m.decode(b) == nil && !bytes.Equal(m.append(nil)[1:], b[1:]) {
@@ -344,7 +344,7 @@ func FuzzDecodeRows(f *testing.F) {
 			t.Fatalf("counts %x", b)
 		}
 		var r Result
-		_ = decodeAnswer(b, &r) // must not panic
+		_ = decodeResult(b, &r) // must not panic
 	})
 }
 
@@ -357,7 +357,7 @@ func TestAnswersLast(t *testing.T) {
 		{Wire: api.WriteResult{Error: &api.Error{Code: api.CodeVersionConflict, Version: 9}}, Detail: "because"},
 	} {
 		var got Result
-		if err := decodeAnswer(appendAnswer(nil, &want, true), &got); err != nil {
+		if err := decodeResult(appendResult(nil, &want, true), &got); err != nil {
 			t.Fatal(err)
 		}
 		want.Wire.Duplicate = true
@@ -367,13 +367,13 @@ func TestAnswersLast(t *testing.T) {
 	}
 	var r Result
 	long := Result{Wire: api.WriteResult{Error: &api.Error{Code: api.CodeUpdateFailed}}, Detail: strings.Repeat("é", 200)}
-	if err := decodeAnswer(appendAnswer(nil, &long, false), &r); err != nil || len(r.Detail) > maxAnswerDetail {
+	if err := decodeResult(appendResult(nil, &long, false), &r); err != nil || len(r.Detail) > maxResultDetail {
 		t.Errorf("%d bytes of detail, %v", len(r.Detail), err)
 	}
-	if err := decodeAnswer([]byte{0x80}, &r); !errors.Is(err, ErrNewer) {
+	if err := decodeResult([]byte{0x80}, &r); !errors.Is(err, ErrNewer) {
 		t.Error(err)
 	}
-	if err := decodeAnswer([]byte{1, 0}, &r); !errors.Is(err, ErrDamaged) {
+	if err := decodeResult([]byte{1, 0}, &r); !errors.Is(err, ErrDamaged) {
 		t.Error(err)
 	}
 }

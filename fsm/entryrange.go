@@ -46,7 +46,7 @@ func (m *Machine) locksRemovedEntries() bool {
 	defer m.locks.mu.RUnlock()
 	for _, h := range m.locks.table.prepared {
 		if slices.ContainsFunc(h.rec.Ranges, func(r txn.Range) bool { return isRemoved(r.Collection) }) ||
-			slices.ContainsFunc(h.rec.Intents, func(n txn.Intent) bool { return !n.Nothing && isRemoved(n.Collection) }) {
+			slices.ContainsFunc(h.rec.Intents, func(n txn.Intent) bool { return !n.LockOnly && isRemoved(n.Collection) }) {
 			return true
 		}
 	}
@@ -66,8 +66,8 @@ func (a *applier) withGlobal(x *groupIndex, global bool) (*groupIndex, error) {
 	if err != nil || global {
 		return &changed, err
 	}
-	a.rebound = true // optimistic reads of the entries fail
-	a.sealNow = true // the entries' changes in the entry metadata must not outlast them
+	a.rebound = true         // optimistic reads of the entries fail
+	a.forceCheckpoint = true // the entries' changes in the entry metadata must not outlast them
 	a.fork()
 	return &changed, a.removeAll(unique.IndexEntries(x.id), false)
 }

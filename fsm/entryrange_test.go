@@ -36,7 +36,7 @@ func TestGlobalAgainForgetsChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer rd.Close()
-	changes := len(r.tail.changes.all)
+	changes := len(r.metadata.changes.all)
 	start, end := mvcc.KindSpan(testGroup, mvcc.KindChanges)
 	if err := rd.Each(start, end, func(_, _ []byte) error { changes++; return nil }); err != nil || changes != 0 {
 		t.Errorf("%d changes remain (%v), want none", changes, err)

@@ -109,7 +109,7 @@ func (a *applier) erase(e *Erase, r *Result) (err error) {
 	}
 	for _, item := range e.Items {
 		if !a.view.check(item.Partition, e.Epoch) {
-			reject(api.CodeStaleEpoch, a.view.why(a.m.group, item.Partition, e.Epoch))
+			reject(api.CodeStaleEpoch, a.view.notOwnedDetail(a.m.group, item.Partition, e.Epoch))
 			return nil
 		}
 	}
@@ -134,8 +134,8 @@ func (a *applier) erase(e *Erase, r *Result) (err error) {
 		a.moved, a.erased = true, true // the caches may have what is removed
 		a.m.heads.reset()
 	}
-	a.sealNow = true
-	start, end := mvcc.KindSpan(a.m.group, mvcc.KindTail)
+	a.forceCheckpoint = true
+	start, end := mvcc.KindSpan(a.m.group, mvcc.KindMetadata)
 	return errors.Join(x.rewriteChanges(), x.rewriteResults(), a.deleteRange(start, end))
 }
 
@@ -165,8 +165,8 @@ func (x *eraser) document(e *Erasure, placeholder string) (done bool, err error)
 		newest, named := i == len(times)-1, at <= e.Through || mutant.On(mutant.EraseTooFar)
 		removes := named && (!newest || e.Newest == EraseNewest) || newest && row.Deleted && e.Newest != KeepNewest
 		// A prepared transaction may be about to supersede the newest version.
-		locked := newest && (x.m.held.blocks(e.Partition, e.Collection, e.ID) != nil ||
-			x.m.held.filterHolder(e.Collection, e.ID, txn.ID{}, row.Body) != nil)
+		locked := newest && (x.m.txns.blocks(e.Partition, e.Collection, e.ID) != nil ||
+			x.m.txns.filterHolder(e.Collection, e.ID, txn.ID{}, row.Body) != nil)
 		if done = !(named || removes) || !locked && i < eraseVersions && x.bytes < eraseBytes; !done || !removes {
 			remaining = at
 			break
@@ -186,17 +186,17 @@ func (x *eraser) document(e *Erasure, placeholder string) (done bool, err error)
 	}
 	if last.Deleted || remaining == hlc.Max {
 		n.rows++
-		x.changes[k][versionID{last.Updated, e.ID}], x.ripe[k] = placeholder, 0
+		x.changes[k][versionID{last.Updated, e.ID}], x.garbageAt[k] = placeholder, 0
 		key := mvcc.AppendTime(mvcc.AppendDocument(nil, x.m.group, e.Partition, e.Collection, placeholder), last.Updated)
-		err = errors.Join(x.set(key, mvcc.AppendRow(nil, &mvcc.Row{Version: last.Version, Deleted: true})), x.setGone(k, last.Version))
+		err = errors.Join(x.set(key, mvcc.AppendRow(nil, &mvcc.Row{Version: last.Version, Deleted: true})), x.setCollectedVersion(k, last.Version))
 	}
 	x.setCounts(k, n)
 	for _, entry := range slices.Sorted(maps.Keys(entries)) {
 		err = errors.Join(err, x.trimEntry([]byte(entry), remaining))
 	}
 	// The target of a move updates its indexes only for versions that arrive, so the move starts again.
-	if d, leaving := x.m.departing.Load(e.Partition); leaving {
-		d.(*Departure).broken.Store(true)
+	if d, leaving := x.m.exports.Load(e.Partition); leaving {
+		d.(*PartitionExport).broken.Store(true)
 	}
 	return done, err
 }
@@ -213,8 +213,8 @@ func (x *eraser) listEntries(entries map[string]bool, e *Erasure, row *mvcc.Row)
 		return 0
 	}
 	for _, index := range set.list {
-		index.KeysOfVersion(&x.room.now, e.ID, row.Body, timesOf(row))
-		for _, key := range x.room.now.List() {
+		index.KeysOfVersion(&x.indexKeys.now, e.ID, row.Body, timesOf(row))
+		for _, key := range x.indexKeys.now.List() {
 			entry := mvcc.AppendEntry(nil, x.m.group, index.id, key, e.Partition, e.ID)
 			entries[string(entry)], size = true, size+len(entry)
 		}
@@ -230,7 +230,7 @@ func (x *eraser) trimEntry(entry []byte, from hlc.Timestamp) error {
 		if err != nil || e.Time > from {
 			return err
 		}
-		if err = x.delete(key); err == nil && current && !e.Gone {
+		if err = x.delete(key); err == nil && current && !e.Deleted {
 			err = x.set(mvcc.AppendTime(bytes.Clone(entry), from), value)
 		}
 		current = false
@@ -240,13 +240,13 @@ func (x *eraser) trimEntry(entry []byte, from hlc.Timestamp) error {
 
 // rewriteChanges replaces the IDs of removed versions, in memory and in the rows of earlier checkpoints.
 func (x *eraser) rewriteChanges() error {
-	tail := &x.m.tail.changes
-	for i := range tail.all {
-		c := &tail.all[i]
-		if id, ok := x.changes[c.key][versionID{c.at, string(tail.id(c))}]; ok {
-			c.from = uint32(len(tail.ids))
-			tail.ids = append(tail.ids, id...)
-			c.to = uint32(len(tail.ids))
+	buffered := &x.m.metadata.changes
+	for i := range buffered.all {
+		c := &buffered.all[i]
+		if id, ok := x.changes[c.key][versionID{c.at, string(buffered.id(c))}]; ok {
+			c.from = uint32(len(buffered.ids))
+			buffered.ids = append(buffered.ids, id...)
+			c.to = uint32(len(buffered.ids))
 		}
 	}
 	for _, k := range slices.SortedFunc(maps.Keys(x.changes), countKey.compare) {
@@ -285,7 +285,7 @@ func (x *eraser) rewriteChanges() error {
 // rewriteResults strips the named results. A retry still gets the outcome of its first attempt.
 func (x *eraser) rewriteResults() error {
 	for _, p := range slices.Sorted(maps.Keys(x.results)) {
-		for _, kind := range resultKinds {
+		for _, kind := range resultRowKinds {
 			start, end := mvcc.PartitionSpan(x.m.group, kind, p)
 			if err := x.rows.Each(start, end, func(key, row []byte) error { return x.rewriteResultRow(p, key, row) }); err != nil {
 				return err
@@ -296,30 +296,30 @@ func (x *eraser) rewriteResults() error {
 }
 
 func (x *eraser) rewriteResultRow(p placement.PartitionID, key, row []byte) error {
-	var list, answer []byte
+	var list, result []byte
 	n, changed := uint64(0), false
 	err := eachResult(p, key, row, func(k requestKey, stored []byte) (err error) {
-		if answer = stored; x.results[p][string(k[4:])] && subjectOf(stored) == ofRequest {
+		if result = stored; x.results[p][string(k[4:])] && resultKindOf(stored) == ofRequest {
 			var r Result
-			err = decodeAnswer(stored, &r)
+			err = decodeResult(stored, &r)
 			r.Detail = ""
-			answer, changed = appendAnswer(nil, &r, false), true
+			result, changed = appendResult(nil, &r, false), true
 		}
-		n, list = n+1, field.AppendBytes(append(list, k[4:]...), answer)
+		n, list = n+1, field.AppendBytes(append(list, k[4:]...), result)
 		return err
 	})
 	switch {
 	case err != nil || !changed:
 		return err
 	case mvcc.Kind(key[groupBytes]) == mvcc.KindRequest:
-		return x.set(key, append([]byte{smallFormat}, answer...))
+		return x.set(key, append([]byte{smallFormat}, result...))
 	}
-	return x.set(key, append(binary.AppendUvarint([]byte{answersFormat}, n), list...))
+	return x.set(key, append(binary.AppendUvarint([]byte{resultsFormat}, n), list...))
 }
 
 // dropDerived drops the caches and statistics that were computed from versions that may be erased.
-func (m *Machine) forgetDerived(clock hlc.Timestamp) {
-	m.columnLife.Store(m.engine.Columns().NewLife())
+func (m *Machine) dropDerived(clock hlc.Timestamp) {
+	m.columnGeneration.Store(m.engine.Columns().NewGeneration())
 	m.images.reset()
 	m.totals.mu.Lock()
 	m.totals.known, m.totals.bytes, m.totals.erased = nil, 0, clock

@@ -196,7 +196,7 @@ func TestEraseIsRejected(t *testing.T) {
 func FuzzEraseEntry(f *testing.F) {
 	commands := []Command{
 		{Erase: &Erase{Epoch: 2, Items: []Erasure{{Partition: 3, Collection: 4, ID: "a", Through: 5, Newest: EraseNewest}}}},
-		{Drop: &Drop{Collection: 6, Unheld: true}},
+		{Drop: &Drop{Collection: 6, IgnoreLeases: true}},
 	}
 	data, err := AppendEntry(nil, commands)
 	if got := hex.EncodeToString(data); err != nil || got != "0102"+"2e0000000000000000"+"0201"+"03040161000000000000000502"+"2f000000000000000006" {
@@ -220,9 +220,9 @@ func TestUnheldDropKeepsNothing(t *testing.T) {
 		h, _ := indexedGroups(t)
 		h.lease(1, 0, 1, 0)
 		h.writeBody(0, api.OpPut, "a", `{"n":1}`)
-		h.do(Command{Drop: &Drop{Collection: 1, Unheld: unheld}})
+		h.do(Command{Drop: &Drop{Collection: 1, IgnoreLeases: unheld}})
 		page, err := h.Stored(&StoredQuery{Epoch: 1, Purged: true})
-		if kept := slices.Collect(maps.Keys(h.view.Load().kept)); err != nil || (len(page.Items) == 0) != unheld || len(kept) != len(page.Items) {
+		if kept := slices.Collect(maps.Keys(h.view.Load().retained)); err != nil || (len(page.Items) == 0) != unheld || len(kept) != len(page.Items) {
 			t.Errorf("unheld %v: %+v, %v", unheld, page, err)
 		}
 	}

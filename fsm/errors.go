@@ -36,4 +36,4 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("fsm: refused with code %d", e.Code)
 }
 
-func refuse(code api.Code, detail string) *Error { return &Error{Code: code, Detail: detail} }
+func newError(code api.Code, detail string) *Error { return &Error{Code: code, Detail: detail} }

@@ -241,7 +241,7 @@ func TestCrowdedEntry(t *testing.T) {
 				t.Fatalf("%+v %+v", res.Wire, res.Wire.Error)
 			}
 		}
-		if made := (documents - len(again)) * len(large); round == 1 && (made < maxMade || made > maxMade+len(large)+100) || round > 2 {
+		if made := (documents - len(again)) * len(large); round == 1 && (made < maxDerivedBytes || made > maxDerivedBytes+len(large)+100) || round > 2 {
 			t.Fatalf("after %d entries %d bytes were made, %d updates wait", round, made, len(again))
 		}
 		commands = again

@@ -89,7 +89,7 @@ func (s *gapSet) splitLocked(key string) {
 	before := s.all[i]
 	before.Rows /= 2
 	after := before
-	before.To, after.From = strings.Clone(key), string(mvcc.BehindEntry([]byte(key)))
+	before.To, after.From = strings.Clone(key), string(mvcc.AfterEntry([]byte(key)))
 	s.replaceLocked(i, i+1, slices.DeleteFunc([]mvcc.Gap{before, after}, func(g mvcc.Gap) bool { return g.From >= g.To })...)
 }
 

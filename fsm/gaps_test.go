@@ -63,7 +63,7 @@ func TestScansSkipDeletedEntries(t *testing.T) {
 				for _, tc := range []struct {
 					from Snapshot
 					want []string
-				}{{r.Glance(of), now}, {r.Read(r.Clock(), of), now}, {r.Read(earlier, of), history[earlier]}} {
+				}{{r.OptimisticRead(of), now}, {r.Read(r.Clock(), of), now}, {r.Read(earlier, of), history[earlier]}} {
 					got, _ := scan(tc.from, reverse, 3)
 					if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(tc.want))) {
 						t.Fatalf("seed %d, turn %d, reverse %v: got %q, want %q", seed, i, reverse, got, tc.want)
@@ -177,7 +177,7 @@ func TestScansSkipDeletedRuns(t *testing.T) {
 			check(open, before)
 			now, earlier := record(), times[rng.IntN(len(times))]
 			check(r.Read(now, allJobs), now)
-			check(r.Glance(allJobs), now)
+			check(r.OptimisticRead(allJobs), now)
 			check(r.Read(earlier, allJobs), earlier)
 		}
 	}
@@ -217,7 +217,7 @@ func TestQueueCostIsConstant(t *testing.T) {
 func (r *jobReplica) searchJobs(first, last int, at hlc.Timestamp) (changed bool, rows uint64) {
 	from, _ := index.Compared(index.GreaterOrEqual, doc.AppendInt(nil, int64(first)))
 	to, _ := index.Compared(index.LessOrEqual, doc.AppendInt(nil, int64(last)))
-	keys := index.Both(from, to)
+	keys := index.Intersect(from, to)
 	search := &txn.Range{Collection: 1, Index: 7, From: string(keys.From), To: string(keys.To), At: at}
 	reader, err := r.reader()
 	if err != nil {
@@ -230,7 +230,7 @@ func (r *jobReplica) searchJobs(first, last int, at hlc.Timestamp) (changed bool
 	}
 	rows = reader.Keys
 	start, end := searchSpan(r.group, search)
-	if younger, err := reader.Younger(start, end, at); err != nil || (younger != nil) != (conflict != nil) {
+	if younger, err := reader.FirstNewer(start, end, at); err != nil || (younger != nil) != (conflict != nil) {
 		r.t.Fatalf("keys %d to %d since %d: conflict %v, but the rows say %q, %v", first, last, at, conflict, younger, err)
 	}
 	return conflict != nil, rows

@@ -28,7 +28,7 @@ type replica struct {
 	engine *mvcc.Engine
 	*Machine
 
-	onMark func(index uint64, k Mark, pin func() (*Survey, error)) // nil: marks are passed over
+	onMark func(index uint64, k Mark, pin func() (*ConsistencyCheck, error)) // nil: marks are passed over
 	locate func(c placement.CollectionID, id string) (placement.PartitionID, bool)
 
 	afterApply []func() // what onMark leaves to be done when Apply has returned
@@ -67,8 +67,8 @@ func (r *replica) open() {
 		r.t.Fatal(err)
 	}
 	m, err := Open(Options{
-		Group: testGroup, Engine: e, TailEntries: testTail,
-		OnMark: func(index uint64, k Mark, pin func() (*Survey, error)) {
+		Group: testGroup, Engine: e, CheckpointInterval: testTail,
+		OnMark: func(index uint64, k Mark, pin func() (*ConsistencyCheck, error)) {
 			if r.onMark != nil {
 				r.onMark(index, k, pin)
 			}
@@ -112,9 +112,9 @@ func (r *replica) rows() string {
 }
 
 // remembers returns a state machine's in-memory transactions and entry metadata.
-func (m *Machine) remembers() string { return describe(&m.tail, &m.held) }
+func (m *Machine) remembers() string { return describe(&m.metadata, &m.txns) }
 
-func describe(t *tail, held *lockTable) string {
+func describe(t *entryMetadata, held *lockTable) string {
 	var lines []string
 	line := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	for k, h := range held.prepared {
@@ -135,7 +135,7 @@ func describe(t *tail, held *lockTable) string {
 	for k := range t.counts {
 		line("counts in the tail %v", k)
 	}
-	line("%d hold ranges, %d bytes in all; the tail has %d answers (%x) and %d bytes of records", len(held.ranged), held.bytes, t.count, t.answers, t.recordBytes)
+	line("%d hold ranges, %d bytes in all; the tail has %d answers (%x) and %d bytes of records", len(held.ranged), held.bytes, t.count, t.results, t.recordBytes)
 	slices.Sort(lines)
 	return strings.Join(lines, "\n") + "\n"
 }
@@ -148,14 +148,14 @@ func (r *replica) verify() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	if a, b := describe(&stored.tail, &stored.txns), r.remembers(); a != b {
+	if a, b := describe(&stored.metadata, &stored.txns), r.remembers(); a != b {
 		r.t.Fatalf("memory is not what is stored: %s", diff(a, b))
 	}
-	if a, b := r.remembers(), describe(&r.tail, &r.locks.table); a != b {
+	if a, b := r.remembers(), describe(&r.metadata, &r.locks.table); a != b {
 		r.t.Fatalf("readers see other locks: %s", diff(a, b))
 	}
-	if !maps.Equal(stored.gone, r.gone) || !stored.view.equal(r.view.Load()) {
-		r.t.Fatalf("memory is not what is stored: %v and %v, %v and %v", stored.gone, r.gone, stored.view, r.view.Load())
+	if !maps.Equal(stored.collectedVersions, r.collectedVersions) || !stored.view.equal(r.view.Load()) {
+		r.t.Fatalf("memory is not what is stored: %v and %v, %v and %v", stored.collectedVersions, r.collectedVersions, stored.view, r.view.Load())
 	}
 	r.verifyIndexes()
 	got := map[countKey]counts{}

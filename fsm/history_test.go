@@ -320,8 +320,8 @@ func TestVersionsNeverBeginAgain(t *testing.T) {
 	h.do(Command{Drop: &Drop{Collection: 1}})
 	h.verify()
 	h.survey()
-	if len(h.gone) != 0 {
-		t.Errorf("left of a dropped collection: %v", h.gone)
+	if len(h.collectedVersions) != 0 {
+		t.Errorf("left of a dropped collection: %v", h.collectedVersions)
 	}
 }
 
@@ -329,7 +329,7 @@ func TestVersionsNeverBeginAgain(t *testing.T) {
 func (h *historian) survey() {
 	h.t.Helper()
 	var found *Findings
-	h.onMark = func(_ uint64, _ Mark, pin func() (*Survey, error)) {
+	h.onMark = func(_ uint64, _ Mark, pin func() (*ConsistencyCheck, error)) {
 		s, err := pin()
 		if err != nil {
 			h.t.Fatal(err)
@@ -443,7 +443,7 @@ func TestLeasesAreBounded(t *testing.T) {
 	h.lease(2, 1, at, 1000)
 	h.lease(3, 0, at, 20) // on all collections
 	kept := func(reader byte) bool {
-		i := slices.IndexFunc(h.Leases(), func(l HeldHistory) bool { return l.ID.Reader[0] == reader })
+		i := slices.IndexFunc(h.Leases(), func(l LeaseUsage) bool { return l.ID.Reader[0] == reader })
 		return h.Leases()[i].Ended == LeaseLive
 	}
 	for n := 0; kept(2); n++ {

@@ -37,7 +37,7 @@ type cachedIDs struct {
 	// reserved is the size of share. Apply drops IDs that outgrow it, so it does not maintain them for long
 	// after the last scan.
 	reserved int64
-	share    mvcc.Residence
+	share    mvcc.Reservation
 }
 
 // idRange is the IDs from one string up to, and without, another. Those need not be valid IDs.

@@ -64,7 +64,7 @@ func firstIDs(t *testing.T, s Snapshot, after string, reverse bool, most int) (i
 func compareScans(t *testing.T, m *Machine, of Footprint, after string, reverse bool, most int) {
 	t.Helper()
 	want, _ := firstIDs(t, m.Read(0, of), after, reverse, most)
-	if got, _ := firstIDs(t, m.Glance(of), after, reverse, most); !slices.Equal(got, want) {
+	if got, _ := firstIDs(t, m.OptimisticRead(of), after, reverse, most); !slices.Equal(got, want) {
 		t.Fatalf("after %q, reverse %v: got %q, want %q", after, reverse, got, want)
 	}
 }
@@ -82,7 +82,7 @@ func TestCachedIDs(t *testing.T) {
 			if rng.IntN(5) == 0 {
 				after = ""
 			}
-			early := r.Glance(r.of) // it caches IDs of a state from before the writes
+			early := r.OptimisticRead(r.of) // it caches IDs of a state from before the writes
 			if err := early.open(); err != nil {
 				t.Fatal(err)
 			}
@@ -101,8 +101,8 @@ func TestCachedIDsFillGaps(t *testing.T) {
 	for step, reverse := range map[int]bool{-10: false, 10: true} {
 		r := newSpreadReplica(t, 31)
 		r.write(api.OpPut, rand.New(rand.NewPCG(1, 1)).Perm(2000)...)
-		firstIDs(t, r.Glance(r.of), spreadID(1000), reverse, 20)
-		if _, rows := firstIDs(t, r.Glance(r.of), spreadID(1000+step), reverse, 20); rows > 40 {
+		firstIDs(t, r.OptimisticRead(r.of), spreadID(1000), reverse, 20)
+		if _, rows := firstIDs(t, r.OptimisticRead(r.of), spreadID(1000+step), reverse, 20); rows > 40 {
 			t.Errorf("reverse %v: 20 documents take %d rows", reverse, rows)
 		}
 		compareScans(t, r.Machine, r.of, spreadID(1000+2*step), reverse, 50)
@@ -115,15 +115,15 @@ func TestCachedIDsSaveSeeks(t *testing.T) {
 	r := newSpreadReplica(t, 271)
 	r.write(api.OpPut, rand.New(rand.NewPCG(1, 1)).Perm(3000)...)
 	for _, reverse := range []bool{false, true} {
-		firstIDs(t, r.Glance(r.of), "", reverse, 20)
+		firstIDs(t, r.OptimisticRead(r.of), "", reverse, 20)
 		r.write(api.OpPut, 3000)
-		if _, rows := firstIDs(t, r.Glance(r.of), "", reverse, 20); rows != 20 {
+		if _, rows := firstIDs(t, r.OptimisticRead(r.of), "", reverse, 20); rows != 20 {
 			t.Errorf("reverse %v: 20 documents take %d rows", reverse, rows)
 		}
 	}
-	view := r.Glance(r.of)
+	view := r.OptimisticRead(r.of)
 	firstIDs(t, view, "", false, 20)
-	if spans := len(view.Seen().spans); spans != 1 {
+	if spans := len(view.ReadSet().spans); spans != 1 {
 		t.Errorf("the scan is validated with %d spans", spans)
 	}
 	r.do(Command{Drop: &Drop{Collection: 1}})

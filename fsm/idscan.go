@@ -23,7 +23,7 @@ const (
 // usesCachedIDs reports whether a scan may follow the idCache. Its documents may then come from different states,
 // which is safe only if the read is validated.
 func (s *snapshot) usesCachedIDs(in int) bool {
-	return s.visit != nil && s.glance && s.of.Ranges[in].Prefix == "" && len(s.of.Ranges[in].Partitions) > 1
+	return s.readState != nil && s.optimistic && s.of.Ranges[in].Prefix == "" && len(s.of.Ranges[in].Partitions) > 1
 }
 
 // errIDsOutdated: the cached IDs may lack a document that the snapshot has.
@@ -37,7 +37,7 @@ func (s *snapshot) iterateShort(in int, scan *mvcc.Scan, fn func(api.Document) (
 		return false, nil
 	}
 	err = s.iterateCached(in, scan.After, scan.Reverse, func(_ placement.PartitionID, d *api.Document) bool {
-		s.pace()
+		s.throttle()
 		left--
 		scan.After = d.ID
 		done = !fn(*d)
@@ -52,7 +52,7 @@ func (s *snapshot) iterateShort(in int, scan *mvcc.Scan, fn func(api.Document) (
 // lacksIDs reports whether the IDs that were taken from the cache so far may be incomplete for the snapshot. A drop,
 // a move and an installed Raft snapshot each replace the view.
 func (s *snapshot) lacksIDs(c placement.CollectionID) bool {
-	if s.glance || mutant.On(mutant.IDsAfterDelete) {
+	if s.optimistic || mutant.On(mutant.IDsAfterDelete) {
 		return false
 	}
 	return s.m.view.Load() != s.before || s.at != 0 && s.m.ids.deletedAfter(c, s.at)
@@ -60,7 +60,7 @@ func (s *snapshot) lacksIDs(c placement.CollectionID) bool {
 
 // iterateCached is Iterate with a lookup for each cached ID.
 func (s *snapshot) iterateCached(in int, after string, reverse bool, fn func(placement.PartitionID, *api.Document) (more bool)) error {
-	partitions, err := s.lies(in)
+	partitions, err := s.rangePartitions(in)
 	if err != nil {
 		return err
 	}
@@ -87,13 +87,13 @@ func (s *snapshot) iterateCached(in int, after string, reverse bool, fn func(pla
 			if !hasPartition(partitions, x.Partition) {
 				continue
 			}
-			var refusal error
-			d, refusal, err = s.get(&ReadKey{Partition: x.Partition, Epoch: epoch, Collection: r.Collection, ID: x.ID}, 0)
-			if e, ok := refusal.(*Error); ok && (e.Code == api.CodeNotFound || e.Code == api.CodeVersionNotFound) {
+			var rejection error
+			d, rejection, err = s.get(&ReadKey{Partition: x.Partition, Epoch: epoch, Collection: r.Collection, ID: x.ID}, 0)
+			if e, ok := rejection.(*Error); ok && (e.Code == api.CodeNotFound || e.Code == api.CodeVersionNotFound) {
 				continue
 			}
-			if refusal != nil {
-				return refusal
+			if rejection != nil {
+				return rejection
 			}
 			if err != nil || !fn(x.Partition, &d) {
 				return err

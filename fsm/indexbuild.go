@@ -27,7 +27,7 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 	}
 	next := *x
 	docs, size := 0, 0
-	keys := &a.room.now
+	keys := &a.indexKeys.now
 	partitions := a.view.resident()
 	if a.level() >= placement.Level5 && len(partitions) == len(a.view.partitions) { // only owned ones have counts
 		partitions = a.occupied(c.Collection)

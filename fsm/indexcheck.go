@@ -12,7 +12,7 @@ import (
 )
 
 // indexFaults checks that each key of a document's newest version has its index entry.
-func (r *run) indexFaults(p placement.PartitionID, k *mvcc.DocumentKey, row *mvcc.Row, doc []byte) error {
+func (r *checkRun) indexFaults(p placement.PartitionID, k *mvcc.DocumentKey, row *mvcc.Row, doc []byte) error {
 	set := r.view.indexes.Get(k.Collection)
 	if set == nil {
 		return nil
@@ -45,7 +45,7 @@ type indexPart struct {
 
 // entryFaults checks that the document of a live entry has the entry's key. A document may have any number of keys in
 // an index of a configured kind, so such an entry is only counted in live.
-func (r *run) entryFaults(e *mvcc.Entry, live map[indexPart]int) error {
+func (r *checkRun) entryFaults(e *mvcc.Entry, live map[indexPart]int) error {
 	c, x := r.view.indexed(e.Index)
 	if x == nil {
 		r.fault(StatePartition, 0, e.ID(), "an entry of index %d, which does not exist", e.Index)
@@ -58,7 +58,7 @@ func (r *run) entryFaults(e *mvcc.Entry, live map[indexPart]int) error {
 	if e.Time > r.meta.clock {
 		r.fault(e.Partition, c, e.ID(), "an entry of the index %s is of %d, above the group's clock %d", x.Spec().Name, e.Time, r.meta.clock)
 	}
-	if e.Gone {
+	if e.Deleted {
 		return nil
 	}
 	if x.Configured() {
@@ -68,7 +68,7 @@ func (r *run) entryFaults(e *mvcc.Entry, live map[indexPart]int) error {
 	return r.compareEntry(c, x, e)
 }
 
-func (r *run) compareEntry(c placement.CollectionID, x *groupIndex, e *mvcc.Entry) error {
+func (r *checkRun) compareEntry(c placement.CollectionID, x *groupIndex, e *mvcc.Entry) error {
 	row, found, err := r.get.Newest(mvcc.AppendDocument(nil, r.m.group, e.Partition, c, e.ID()))
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func (r *run) compareEntry(c placement.CollectionID, x *groupIndex, e *mvcc.Entr
 
 // entries checksums and checks all index entries. They are not ordered by partition, so they count as rows that
 // belong to no partition.
-func (r *run) entries() error {
+func (r *checkRun) entries() error {
 	start, end := mvcc.KindSpan(r.m.group, mvcc.KindIndex)
 	var last []byte // key of the previous version's entry
 	live := map[indexPart]int{}
@@ -110,7 +110,7 @@ func (r *run) entries() error {
 
 // surplusEntries compares a number of entries with that of the documents' keys, and names the entries without
 // a key if they differ. indexFaults finds keys without an entry.
-func (r *run) surplusEntries(part indexPart, entries int) error {
+func (r *checkRun) surplusEntries(part indexPart, entries int) error {
 	c, x := r.view.indexed(part.index)
 	start, end := mvcc.CollectionSpan(r.m.group, part.partition, c)
 	err := r.scan.EachNewest(start, end, func(doc []byte, id string, row mvcc.Row) (bool, error) {
@@ -118,16 +118,16 @@ func (r *run) surplusEntries(part indexPart, entries int) error {
 			x.KeysOfVersion(&r.keys, id, row.Body, timesOf(&row))
 			entries -= len(r.keys.List())
 		}
-		return true, r.took(rowCharge + len(row.Body))
+		return true, r.charge(rowCharge + len(row.Body))
 	})
 	if err != nil || entries == 0 {
 		return err
 	}
-	all := mvcc.Walk{Group: r.m.group, Index: x.id, To: index.All.To}
+	all := mvcc.IndexScan{Group: r.m.group, Index: x.id, To: index.All.To}
 	return r.scan.Entries(&all, func(e mvcc.Entry) (bool, error) {
 		if e.Partition != part.partition {
 			return true, nil
 		}
-		return true, cmp.Or(r.compareEntry(c, x, &e), r.took(rowCharge))
+		return true, cmp.Or(r.compareEntry(c, x, &e), r.charge(rowCharge))
 	})
 }

@@ -26,7 +26,7 @@ func (a *applier) collectEntry(reader *mvcc.Reader, rest []byte) error {
 	if mutant.On(mutant.CollectAboveLine) {
 		horizon = hlc.Max
 	}
-	removed := func(key []byte) bool { _, gone := a.gone[string(key)]; return gone }
+	removed := func(key []byte) bool { _, gone := a.collected[string(key)]; return gone }
 	if removed(a.key2) {
 		return nil
 	}
@@ -44,15 +44,15 @@ func (a *applier) collectEntry(reader *mvcc.Reader, rest []byte) error {
 	if err := a.delete(a.key2); err != nil {
 		return err
 	}
-	a.gone[string(a.key2)] = struct{}{}
+	a.collected[string(a.key2)] = struct{}{}
 	return nil
 }
 
 // EntrySweep is the position of a scan for garbage in the index entries. The zero value is the start.
 type EntrySweep struct {
-	index placement.IndexID
-	after []byte // the last finished entry; nil: none in this index yet
-	ripe  hlc.Timestamp
+	index     placement.IndexID
+	after     []byte // the last finished entry; nil: none in this index yet
+	garbageAt hlc.Timestamp
 
 	// rest is the version at which the scan resumes, within an entry that has more garbage than one call returns. All
 	// versions from there to the entry's end are garbage. If it is nil, the scan resumes at the entry that follows
@@ -80,7 +80,7 @@ func (m *Machine) FindEntryGarbage(s *EntrySweep, limits SweepLimits) (g Garbage
 	}()
 	for _, id := range m.staleIndexes(v, s.index) {
 		if id != s.index || s.after == nil && s.rest == nil {
-			*s = EntrySweep{index: id, ripe: clock + 1}
+			*s = EntrySweep{index: id, garbageAt: clock + 1}
 			m.mu.Lock()
 			delete(m.entriesLate, id)
 			m.mu.Unlock()
@@ -102,9 +102,9 @@ func (m *Machine) FindEntryGarbage(s *EntrySweep, limits SweepLimits) (g Garbage
 			return g, err
 		}
 		m.mu.Lock()
-		m.entriesRipe[id] = s.ripe
+		m.entryGarbageAt[id] = s.garbageAt
 		if late, there := m.entriesLate[id]; there {
-			m.entriesRipe[id] = min(s.ripe, late)
+			m.entryGarbageAt[id] = min(s.garbageAt, late)
 		}
 		m.mu.Unlock()
 	}
@@ -123,7 +123,7 @@ func (m *Machine) staleIndexes(v *view, from placement.IndexID) (ids []placement
 			continue
 		}
 		for _, x := range set.list {
-			if horizon != 0 && m.entriesRipe[x.id] <= horizon && x.id >= from {
+			if horizon != 0 && m.entryGarbageAt[x.id] <= horizon && x.id >= from {
 				ids = append(ids, x.id)
 			}
 		}
@@ -149,7 +149,7 @@ func (s *EntrySweep) sweep(m *Machine, r *mvcc.Reader, limits SweepLimits, horiz
 	name := func() {
 		for _, at := range slices.Backward(garbage) {
 			g.add(mvcc.AppendTime(bytes.Clone(entry[groupBytes:]), at))
-			s.ripe = 0 // until a later sweep finds it deleted
+			s.garbageAt = 0 // until a later sweep finds it deleted
 		}
 	}
 	endEntry := func() {
@@ -190,13 +190,13 @@ func (s *EntrySweep) sweep(m *Machine, r *mvcc.Reader, limits SweepLimits, horiz
 				return false, err
 			}
 			switch {
-			case e.Gone && at <= horizon: // all older versions are garbage too
+			case e.Deleted && at <= horizon: // all older versions are garbage too
 				garbage, gone = append(garbage, at), true
-			case e.Gone:
-				s.ripe = min(s.ripe, at)
+			case e.Deleted:
+				s.garbageAt = min(s.garbageAt, at)
 			}
 		default:
-			s.ripe = min(s.ripe, newer)
+			s.garbageAt = min(s.garbageAt, newer)
 		}
 		newer = at
 		return true, nil

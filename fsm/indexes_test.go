@@ -428,7 +428,7 @@ func TestIndexGoesInBatch(t *testing.T) {
 		mustEntry(t, 2, Command{SetIndexes: &SetIndexes{Collection: 1, At: 1, Indexes: []IndexDefinition{{ID: 7, Spec: spec}}}}),
 		mustEntry(t, 3, Command{Time: 5, Txn: &Txn{ID: txn.ID(request(5, 1)), Epoch: 1, Commit: &Commit{Parts: []PartitionPart{{Part: entry(api.OpInsert)}}}}}),
 		mustEntry(t, 4, Command{SetIndexes: &SetIndexes{Collection: 1, At: 2}}),
-		mustEntry(t, 5, Command{Time: 6, Txn: &Txn{ID: txn.ID(request(6, 2)), Epoch: 1, Prepare: &Prepare{Home: 1, Deadline: 20, Born: 6, Part: entry(api.OpDelete)}}}),
+		mustEntry(t, 5, Command{Time: 6, Txn: &Txn{ID: txn.ID(request(6, 2)), Epoch: 1, Prepare: &Prepare{CoordinatorPartition: 1, Deadline: 20, FirstAttempt: 6, Part: entry(api.OpDelete)}}}),
 	}
 	one, each := newReplica(t, nil), newReplica(t, nil)
 	if got := one.mustApply(log...)[4][0].Txn; got.State != txn.Prepared {

@@ -67,14 +67,14 @@ func TestSearchOfPendingTimes(t *testing.T) {
 			write := txn.Part{Writes: []txn.Write{{Collection: 1, ID: "a", Ops: []txn.Op{{Op: api.OpPut, Body: body(t, `{"n":1}`)}}}}}
 			id := func(n byte) txn.ID { return txn.ID{Time: 1, Random: [16]byte{n, 15: 1}} }
 			isRejected := func(n byte, part txn.Part) bool {
-				prepare := &Prepare{Home: 9, Deadline: hlc.Max, Part: part}
+				prepare := &Prepare{CoordinatorPartition: 9, Deadline: hlc.Max, Part: part}
 				return do(Command{Txn: &Txn{ID: id(n), Partition: 1, Epoch: 1, Prepare: prepare}}).Txn.State != txn.Prepared
 			}
 
 			if isRejected(1, write) {
 				t.Fatal("the write is rejected")
 			}
-			holders, err := r.Touching(Searches([]PartitionPart{{1, search}})[0])
+			holders, err := r.ConflictingIntents(IndexReadSets([]PartitionPart{{1, search}})[0])
 			got := []bool{len(holders) > 0, isRejected(2, search)}
 			do(Command{Txn: &Txn{ID: id(1), Partition: 1, Epoch: 1, Resolve: &Resolve{}}})
 			if err != nil || isRejected(3, search) {

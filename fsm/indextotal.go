@@ -78,18 +78,18 @@ func (c *totals) put(k totalKey, t totalAt) {
 }
 
 // totalKeyOf names the total of one key in a range, and returns the range's partitions.
-func (s *snapshot) totalKeyOf(in int, x *plan.Index, key []byte) (k totalKey, places []placement.PartitionID, err error) {
+func (s *snapshot) totalKeyOf(in int, x *plan.Index, key []byte) (k totalKey, inPartitions []placement.PartitionID, err error) {
 	if _, _, err = s.indexes(in); err != nil { // which pins the rows
 		return k, nil, err
 	}
-	if places, err = s.lies(in); err != nil {
+	if inPartitions, err = s.rangePartitions(in); err != nil {
 		return k, nil, err
 	}
 	partitions := make([]byte, 0, 2048)
-	for _, p := range places {
+	for _, p := range inPartitions {
 		partitions = binary.AppendUvarint(partitions, uint64(p))
 	}
-	return totalKey{placement.IndexID(x.Number), string(key), s.of.Ranges[in].Prefix, maphash.Bytes(partitionsSeed, partitions)}, places, nil
+	return totalKey{placement.IndexID(x.Number), string(key), s.of.Ranges[in].Prefix, maphash.Bytes(partitionsSeed, partitions)}, inPartitions, nil
 }
 
 // rows returns the span of the key's entries.
@@ -100,15 +100,15 @@ func (k *totalKey) rows(g placement.GroupID) (start, end []byte) {
 
 // Total summarizes the entries that Entries finds for one key.
 func (s *snapshot) Total(in int, x *plan.Index, key []byte) (t Total, err error) {
-	k, places, err := s.totalKeyOf(in, x, key)
+	k, inPartitions, err := s.totalKeyOf(in, x, key)
 	if err != nil {
 		return t, err
 	}
 	r, v := &s.of.Ranges[in], s.m.view.Load()
 	old, current := s.m.totals.get(k), false
 	// A total of a later time is of no use, because this snapshot's rows may lack versions up to it.
-	if old.at > v.shifted && old.at <= s.at && old.at >= v.horizons.Get(r.Collection) {
-		t, current, err = s.advance(in, places, &k, old)
+	if old.at > v.ownershipChanged && old.at <= s.at && old.at >= v.horizons.Get(r.Collection) {
+		t, current, err = s.advance(in, inPartitions, &k, old)
 	}
 	if !current && err == nil {
 		t = Total{}
@@ -124,20 +124,20 @@ func (s *snapshot) Total(in int, x *plan.Index, key []byte) (t Total, err error)
 }
 
 // advance brings a total to the snapshot's timestamp. ok is false if a recount costs less.
-func (s *snapshot) advance(in int, places []placement.PartitionID, k *totalKey, old totalAt) (t Total, ok bool, err error) {
+func (s *snapshot) advance(in int, inPartitions []placement.PartitionID, k *totalKey, old totalAt) (t Total, ok bool, err error) {
 	start, end := k.rows(s.m.group)
 	if old.at == s.at || s.m.written.untouched(start, end, old.at) || mutant.On(mutant.TotalOutdated) {
 		return old.Total, true, nil
 	}
-	changed, all, err := s.reader.AllYounger(start, end, old.at, int(old.Entries/8))
+	changed, all, err := s.reader.AllNewer(start, end, old.at, int(old.Entries/8))
 	if err != nil || !all {
 		return t, false, err
 	}
 	t = old.Total
 	add := func(entry []byte, at hlc.Timestamp, sign int64) error {
-		w := mvcc.Walk{Group: s.m.group, Index: k.index, From: entry[keyHeader:], To: index.After(entry[keyHeader:]), At: at}
+		w := mvcc.IndexScan{Group: s.m.group, Index: k.index, From: entry[keyHeader:], To: index.After(entry[keyHeader:]), At: at}
 		return s.reader.Entries(&w, func(e mvcc.Entry) (bool, error) {
-			if s.sees(in, places, &e) {
+			if s.inRange(in, inPartitions, &e) {
 				t.Add(e.Stored, sign)
 			}
 			return false, nil
@@ -156,14 +156,14 @@ func (s *snapshot) advance(in int, places []placement.PartitionID, k *totalKey, 
 
 // Total returns the total of a key if the key is rare, or if its cached total is still current. So a search of an
 // index that is being written fails before it has done much work, and its retry at a snapshot updates the total.
-func (g *Glance) Total(in int, x *plan.Index, key []byte) (t Total, err error) {
+func (g *OptimisticRead) Total(in int, x *plan.Index, key []byte) (t Total, err error) {
 	k, _, err := g.totalKeyOf(in, x, key)
 	if err != nil || !g.dependOnKeys(in, x, key) {
-		return t, cmp.Or(err, ErrGlance)
+		return t, cmp.Or(err, ErrReadTooLarge)
 	}
 	start, end := k.rows(g.m.group)
 	old := g.m.totals.get(k)
-	if old.at > g.m.view.Load().shifted && g.m.written.untouched(start, end, old.at) {
+	if old.at > g.m.view.Load().ownershipChanged && g.m.written.untouched(start, end, old.at) {
 		return old.Total, nil
 	}
 	err = g.snapshot.Entries(in, x, index.Range{From: key, To: index.After(key)}, false, func(e IndexEntry) bool {
@@ -171,20 +171,20 @@ func (g *Glance) Total(in int, x *plan.Index, key []byte) (t Total, err error) {
 		return t.Entries < minRememberedEntries
 	})
 	if t.Entries >= minRememberedEntries {
-		return Total{}, ErrGlance
+		return Total{}, ErrReadTooLarge
 	}
 	return t, err
 }
 
 // dependOnKeys adds all entries with a prefix to the read set, and reports whether it could. A transaction's search
 // depends on the whole collection instead.
-func (g *Glance) dependOnKeys(in int, x *plan.Index, prefix []byte) bool {
-	if g.visit == nil || !g.glance || len(g.seen.spans) >= maxSeen {
+func (g *OptimisticRead) dependOnKeys(in int, x *plan.Index, prefix []byte) bool {
+	if g.readState == nil || !g.optimistic || len(g.readSet.spans) >= maxReadSetSpans {
 		return false
 	}
 	if !mutant.On(mutant.TermsUnvalidated) {
 		id := placement.IndexID(x.Number)
-		g.searched(in, indexSpan(id, prefix, index.After(prefix)), seenIndex{id, x.Traits})
+		g.trackIndexScan(in, indexSpan(id, prefix, index.After(prefix)), scannedIndex{id, x.Traits})
 	}
 	return true
 }

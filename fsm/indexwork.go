@@ -114,8 +114,8 @@ func isAnalyzed(x *groupIndex) bool {
 }
 
 // keyBufferPool saves a bulk write from growing large buffers for each of its documents.
-var measureRooms = sync.Pool{New: func() any {
-	return &keysRoom{old: index.Keys{Limit: maxDocumentIndexBytes}, now: index.Keys{Limit: maxDocumentIndexBytes}}
+var keyBufferPool = sync.Pool{New: func() any {
+	return &keyBuffers{old: index.Keys{Limit: maxDocumentIndexBytes}, now: index.Keys{Limit: maxDocumentIndexBytes}}
 }}
 
 // measure stops at the first write that exceeds a limit.
@@ -152,15 +152,15 @@ func measureVersion(indexes []*groupIndex, id string, before, after doc.Raw) (al
 	if !slices.ContainsFunc(indexes, func(x *groupIndex) bool { return isAnalyzed(x) && !x.Unchanged(before, after) }) {
 		return 0, 0
 	}
-	room := measureRooms.Get().(*keysRoom)
-	defer measureRooms.Put(room)
+	buf := keyBufferPool.Get().(*keyBuffers)
+	defer keyBufferPool.Put(buf)
 	for _, x := range indexes {
 		if !isAnalyzed(x) || all > maxDocumentIndexBytes {
 			continue
 		}
-		x.KeysOf(&room.old, id, before)
-		x.KeysOf(&room.now, id, after)
-		size, difference := entryBytes(&room.old, &room.now, len(id)+indexEntryOverhead)
+		x.KeysOf(&buf.old, id, before)
+		x.KeysOf(&buf.now, id, after)
+		size, difference := entryBytes(&buf.old, &buf.now, len(id)+indexEntryOverhead)
 		all += size
 		changed += difference
 	}

@@ -25,7 +25,7 @@ func DescribeKey(rest []byte) KeyNames {
 	}
 	whole := append(make([]byte, groupBytes, groupBytes+len(rest)), rest...)
 	switch mvcc.Kind(rest[0]) {
-	case mvcc.KindTail:
+	case mvcc.KindMetadata:
 		return KeyNames{What: "what one of the last entries left: the group's clock, horizons and digest, counts, answers, transactions' records"}
 	case mvcc.KindOwned:
 		if mvcc.DecodeNumbered(whole, &p) == nil {
@@ -45,11 +45,11 @@ func DescribeKey(rest []byte) KeyNames {
 		if c, _, err := mvcc.DecodeLeaseKey(whole); err == nil {
 			return KeyNames{Collection: c, What: "a lease on the collection's history"}
 		}
-	case mvcc.KindGone:
+	case mvcc.KindCollectedVersion:
 		if mvcc.DecodeNumbered(whole, &p, &c) == nil {
 			return KeyNames{Collection: placement.CollectionID(c), What: "the largest version of the documents of which nothing is left"}
 		}
-	case mvcc.KindMoments:
+	case mvcc.KindTimeMarkers:
 		return KeyNames{What: "the group's elapsed time"}
 	case mvcc.KindMove:
 		if mvcc.DecodeNumbered(whole, &p) == nil {
@@ -83,8 +83,8 @@ func DescribeKey(rest []byte) KeyNames {
 		if len(whole) == mvcc.RequestKeyLen {
 			return KeyNames{What: fmt.Sprintf("the answer to request %x of %s", rest[13:], hlc.Timestamp(binary.BigEndian.Uint64(rest[5:])))}
 		}
-	case mvcc.KindAnswers:
-		if _, last, first, _, err := mvcc.DecodeAnswersKey(whole); err == nil {
+	case mvcc.KindResults:
+		if _, last, first, _, err := mvcc.DecodeResultsKey(whole); err == nil {
 			return KeyNames{What: fmt.Sprintf("the answers to requests, and ends of transactions, of %s to %s", hlc.Timestamp(first), hlc.Timestamp(last))}
 		}
 	case mvcc.KindTxn:

@@ -192,7 +192,7 @@ func (l *Lease) check() error {
 func (a *applier) placeLease(at hlc.Timestamp, l *Lease, r *Result) error {
 	no := func(code api.Code, detail string) error {
 		r.Wire.Error, r.Detail = &api.Error{Code: code}, detail
-		a.fold(opAnswer, nil, uint64(code))
+		a.fold(opResult, nil, uint64(code))
 		return nil
 	}
 	if a.level() < placement.Level2 {
@@ -290,7 +290,7 @@ func (a *applier) removeLease(id LeaseID) error {
 
 // clampToLeases returns the highest horizon up to to that the live leases allow for a collection. It ends the leases
 // that have exceeded their quota.
-func (a *applier) leased(c placement.CollectionID, to hlc.Timestamp) (hlc.Timestamp, error) {
+func (a *applier) clampToLeases(c placement.CollectionID, to hlc.Timestamp) (hlc.Timestamp, error) {
 	if mutant.On(mutant.HorizonPassesLease) {
 		return to, nil
 	}
@@ -309,7 +309,7 @@ func (a *applier) leased(c placement.CollectionID, to hlc.Timestamp) (hlc.Timest
 			case size == 0:
 				superseded, size = supersededOf(a.occupied(c), c, a.countsOf)
 			}
-			within, err := a.keepLease(&l, superseded, size)
+			within, err := a.enforceQuota(&l, superseded, size)
 			if err != nil {
 				return 0, err
 			}
@@ -322,7 +322,7 @@ func (a *applier) leased(c placement.CollectionID, to hlc.Timestamp) (hlc.Timest
 }
 
 // enforceQuota updates the baseline of a lease, or ends the lease if it exceeds its quota.
-func (a *applier) keepLease(l *LeaseState, superseded, size uint64) (within bool, err error) {
+func (a *applier) enforceQuota(l *LeaseState, superseded, size uint64) (within bool, err error) {
 	switch {
 	case l.base == 0 || superseded < l.base-1:
 		l.base = 1 + superseded
@@ -377,7 +377,7 @@ func (v *view) leasesOn(c placement.CollectionID) (ids []LeaseID) {
 }
 
 // LeaseUsage is a lease with the history that it retains.
-type HeldHistory struct {
+type LeaseUsage struct {
 	LeaseState
 	// Versions counts the collection's superseded versions while the lease holds back its horizon, and Bytes
 	// estimates their size. Both include the versions within the retention period. Several leases on one collection
@@ -386,7 +386,7 @@ type HeldHistory struct {
 }
 
 // Leases returns the group's history leases in order, including recently ended ones.
-func (m *Machine) Leases() []HeldHistory {
+func (m *Machine) Leases() []LeaseUsage {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	v := m.view.Load()
@@ -395,7 +395,7 @@ func (m *Machine) Leases() []HeldHistory {
 	}
 	type kept struct{ versions, size uint64 }
 	by := map[placement.CollectionID]kept{0: {}} // no usage is reported for leases on all collections
-	all := make([]HeldHistory, 0, len(v.leases))
+	all := make([]LeaseUsage, 0, len(v.leases))
 	for id, l := range v.leases {
 		k, ok := by[id.Collection]
 		if !ok {
@@ -408,9 +408,9 @@ func (m *Machine) Leases() []HeldHistory {
 		if l.base != 0 && l.Ended == LeaseLive {
 			n = k.versions
 		}
-		all = append(all, HeldHistory{LeaseState: l, Versions: n, Bytes: n * k.size})
+		all = append(all, LeaseUsage{LeaseState: l, Versions: n, Bytes: n * k.size})
 	}
-	slices.SortFunc(all, func(a, b HeldHistory) int { return a.ID.compare(b.ID) })
+	slices.SortFunc(all, func(a, b LeaseUsage) int { return a.ID.compare(b.ID) })
 	return all
 }
 

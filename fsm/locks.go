@@ -34,7 +34,7 @@ type docRef struct {
 }
 
 // preparedTxn is a prepared transaction at one partition. It is immutable.
-type held struct {
+type preparedTxn struct {
 	txnKey
 	rec       txn.PreparedRecord
 	size      int  // of the record
@@ -47,8 +47,8 @@ type held struct {
 }
 
 // newPreparedTxn decodes a stored record. The result aliases record.
-func newHeld(k txnKey, record []byte) (*held, error) {
-	h := &held{txnKey: k, size: len(record)}
+func newPreparedTxn(k txnKey, record []byte) (*preparedTxn, error) {
+	h := &preparedTxn{txnKey: k, size: len(record)}
 	h.rec.Reads, h.rec.Intents = h.read[:0], h.intent[:0]
 	if err := h.rec.Decode(record); err != nil {
 		return nil, err
@@ -63,14 +63,14 @@ func newHeld(k txnKey, record []byte) (*held, error) {
 }
 
 // staged returns the coordinator partition's response for a staged transaction.
-func (h *held) staged() txn.Answer {
-	return txn.Answer{State: txn.Staged, At: h.rec.At, Participants: h.rec.Participants, Duplicate: true}
+func (h *preparedTxn) staged() txn.Response {
+	return txn.Response{State: txn.Staged, At: h.rec.At, Participants: h.rec.Participants, Duplicate: true}
 }
 
 // sharers are the holders of a shared lock on a document, in order of acquisition. Usually there is one.
 type sharers struct {
-	first *held
-	more  []*held
+	first *preparedTxn
+	more  []*preparedTxn
 }
 
 // lockTable indexes the records of prepared and committed transactions.
@@ -93,20 +93,21 @@ type sharers struct {
 //   - The table is a function of the stored records, so it is rebuilt after a restart, a Raft snapshot or a move.
 //   - A reader that checks the table first and the rows second finds either a transaction's intent or its version.
 type lockTable struct {
-	prepared  map[txnKey]*held
+	prepared  map[txnKey]*preparedTxn
 	committed map[txnKey]*txn.CommittedRecord
-	excl      map[docRef]*held
+	excl      map[docRef]*preparedTxn
 	shared    map[docRef]sharers
-	ranged    []*held // those that lock a range of more than one document
-	bytes     int     // of the prepared records
+	ranged    []*preparedTxn // those that lock a range of more than one document
+	bytes     int            // of the prepared records
 	// writers are the prepared records with intents.
-	writers map[placement.PartitionID][]*held
+	writers map[placement.PartitionID][]*preparedTxn
 }
 
 func newLockTable() lockTable {
 	return lockTable{
-		prepared: map[txnKey]*held{}, committed: map[txnKey]*txn.CommittedRecord{},
-		excl: map[docRef]*held{}, shared: map[docRef]sharers{}, writers: map[placement.PartitionID][]*held{},
+		prepared: map[txnKey]*preparedTxn{}, committed: map[txnKey]*txn.CommittedRecord{},
+		excl: map[docRef]*preparedTxn{}, shared: map[docRef]sharers{},
+		writers: map[placement.PartitionID][]*preparedTxn{},
 	}
 }
 
@@ -129,7 +130,7 @@ func (t *lockTable) clone() lockTable {
 	return c
 }
 
-func (t *lockTable) add(h *held) {
+func (t *lockTable) add(h *preparedTxn) {
 	t.prepared[h.txnKey] = h
 	t.bytes += h.size
 	if len(h.rec.Intents) > 0 {
@@ -152,7 +153,7 @@ func (t *lockTable) add(h *held) {
 }
 
 // eachShared calls fn for each document on which h has a shared point lock, whether or not the document exists.
-func (h *held) eachShared(fn func(docRef)) {
+func (h *preparedTxn) eachShared(fn func(docRef)) {
 	for i := range h.rec.Reads {
 		fn(docRef{h.partition, h.rec.Reads[i].Collection, h.rec.Reads[i].ID})
 	}
@@ -165,7 +166,7 @@ func (h *held) eachShared(fn func(docRef)) {
 
 func wide(r txn.Range) bool { return !single(&r) }
 
-func (t *lockTable) remove(h *held) {
+func (t *lockTable) remove(h *preparedTxn) {
 	delete(t.prepared, h.txnKey)
 	t.bytes -= h.size
 	if left := without(t.writers[h.partition], h); len(left) > 0 {
@@ -193,7 +194,7 @@ func (t *lockTable) remove(h *held) {
 }
 
 // without removes a record from a list, in place.
-func without(list []*held, h *held) []*held {
+func without(list []*preparedTxn, h *preparedTxn) []*preparedTxn {
 	if i := slices.Index(list, h); i >= 0 {
 		return slices.Delete(list, i, i+1)
 	}
@@ -202,12 +203,14 @@ func without(list []*held, h *held) []*held {
 
 // blocks returns a transaction that blocks a write of a document, or nil. That is the holder of an intent, or of a
 // shared lock on the document or on a range that contains it. filterHolder checks the ranges with a filter.
-func (t *lockTable) blocks(p placement.PartitionID, c placement.CollectionID, id string) *held {
+func (t *lockTable) blocks(p placement.PartitionID, c placement.CollectionID, id string) *preparedTxn {
 	return t.blocksOther(p, c, id, txn.ID{})
 }
 
 // blocksOther is like blocks, but ignores the locks of self.
-func (t *lockTable) blocksOther(p placement.PartitionID, c placement.CollectionID, id string, self txn.ID) *held {
+func (t *lockTable) blocksOther(
+	p placement.PartitionID, c placement.CollectionID, id string, self txn.ID,
+) *preparedTxn {
 	k := docRef{p, c, id}
 	if h := t.excl[k]; h != nil && h.id != self {
 		return h
@@ -237,7 +240,7 @@ func (t *lockTable) blocksOther(p placement.PartitionID, c placement.CollectionI
 }
 
 // intentOn returns the transaction other than self that has an intent on a document, or nil.
-func (t *lockTable) intentOn(p placement.PartitionID, c placement.CollectionID, id string, self txn.ID) *held {
+func (t *lockTable) intentOn(p placement.PartitionID, c placement.CollectionID, id string, self txn.ID) *preparedTxn {
 	if h := t.excl[docRef{p, c, id}]; h != nil && h.id != self {
 		return h
 	}
@@ -248,11 +251,11 @@ func (t *lockTable) intentOn(p placement.PartitionID, c placement.CollectionID, 
 func single(r *txn.Range) bool { return r.From != "" && r.From == r.To && r.Contains(r.From) }
 
 // intentIn returns a transaction other than self that has an intent in a range, and the ID of that document.
-func (t *lockTable) intentIn(p placement.PartitionID, r *txn.Range, self txn.ID) (*held, string) {
+func (t *lockTable) intentIn(p placement.PartitionID, r *txn.Range, self txn.ID) (*preparedTxn, string) {
 	if single(r) {
 		return t.intentOn(p, r.Collection, r.From, self), r.From
 	}
-	var first *held
+	var first *preparedTxn
 	var at string
 	writers := t.writers[p]
 	if r.IsGroupWide() {
@@ -292,7 +295,7 @@ func (t *lockTable) load(k txnRow, record []byte) error {
 	case record == nil:
 		delete(t.committed, k.txnKey)
 	case k.role == mvcc.RolePrepared:
-		h, err := newHeld(k.txnKey, record)
+		h, err := newPreparedTxn(k.txnKey, record)
 		if err != nil {
 			return err
 		}
@@ -329,7 +332,7 @@ func loadTxns(r *mvcc.Reader, g placement.GroupID, partitions []placement.Partit
 
 // lockChange is one modification of a lockTable.
 type lockChange struct {
-	add, remove *held
+	add, remove *preparedTxn
 	committed   txnKey
 	record      *txn.CommittedRecord // nil deletes the record of committed
 	of          bool                 // the change applies to committed
@@ -350,7 +353,7 @@ func (t *lockTable) apply(c *lockChange) {
 
 // publishedLocks is the readers' copy of the lock table. A lock is added after the batch that acquired it is
 // committed, and is removed after the versions that replace its intents are readable.
-type lockBoard struct {
+type publishedLocks struct {
 	count atomic.Int64 // number of prepared transactions; if 0, readers skip mu
 
 	mu      sync.RWMutex
@@ -358,14 +361,14 @@ type lockBoard struct {
 	changed chan struct{} // guarded by mu; closed by the next change; nil: no waiter
 }
 
-func (b *lockBoard) replace(t lockTable) {
+func (b *publishedLocks) replace(t lockTable) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.table = t
 	b.wakeLocked()
 }
 
-func (b *lockBoard) publish(changes []lockChange) {
+func (b *publishedLocks) publish(changes []lockChange) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i := range changes {
@@ -374,7 +377,7 @@ func (b *lockBoard) publish(changes []lockChange) {
 	b.wakeLocked()
 }
 
-func (b *lockBoard) wakeLocked() {
+func (b *publishedLocks) wakeLocked() {
 	b.count.Store(int64(len(b.table.prepared)))
 	if b.changed != nil {
 		close(b.changed)
@@ -384,14 +387,14 @@ func (b *lockBoard) wakeLocked() {
 
 // Holder describes a prepared transaction at one partition.
 type Holder struct {
-	ID        txn.ID
-	Partition placement.PartitionID
-	Home      placement.PartitionID
-	At        hlc.Timestamp // the prepare timestamp
-	Deadline  hlc.Timestamp
-	Born      hlc.Timestamp
-	Reads     int // shared locks on documents and ranges
-	Writes    int
+	ID                   txn.ID
+	Partition            placement.PartitionID
+	CoordinatorPartition placement.PartitionID
+	At                   hlc.Timestamp // the prepare timestamp
+	Deadline             hlc.Timestamp
+	FirstAttempt         hlc.Timestamp
+	Reads                int // shared locks on documents and ranges
+	Writes               int
 
 	// Blockers sets these to the first document on which the transaction blocks the command.
 	Collection placement.CollectionID
@@ -399,13 +402,13 @@ type Holder struct {
 }
 
 // Staged reports whether a transaction is staged at this coordinator partition.
-func (m *Machine) Staged(home placement.PartitionID, id txn.ID) bool {
+func (m *Machine) Staged(coordinator placement.PartitionID, id txn.ID) bool {
 	if m.locks.count.Load() == 0 {
 		return false
 	}
 	m.locks.mu.RLock()
 	defer m.locks.mu.RUnlock()
-	h := m.locks.table.prepared[txnKey{home, id}]
+	h := m.locks.table.prepared[txnKey{coordinator, id}]
 	return h != nil && len(h.rec.Participants) > 0
 }
 
@@ -426,16 +429,17 @@ func (m *Machine) Changed() <-chan struct{} {
 	return m.locks.changedLocked()
 }
 
-func (b *lockBoard) changedLocked() chan struct{} {
+func (b *publishedLocks) changedLocked() chan struct{} {
 	if b.changed == nil {
 		b.changed = make(chan struct{})
 	}
 	return b.changed
 }
 
-func (h *held) holder() Holder {
+func (h *preparedTxn) holder() Holder {
 	return Holder{
-		ID: h.id, Partition: h.partition, Home: h.rec.Home, At: h.rec.At, Deadline: h.rec.Deadline, Born: h.rec.Born,
+		ID: h.id, Partition: h.partition, CoordinatorPartition: h.rec.CoordinatorPartition, At: h.rec.At,
+		Deadline: h.rec.Deadline, FirstAttempt: h.rec.FirstAttempt,
 		Reads: len(h.rec.Reads) + len(h.rec.Ranges), Writes: len(h.rec.Intents),
 	}
 }
@@ -470,7 +474,7 @@ func (m *Machine) IntentsIn(s *Range) []Holder {
 	defer m.locks.mu.RUnlock()
 	var out []Holder
 	for _, h := range m.locks.table.prepared {
-		if len(h.rec.Intents) == 0 || !s.liesIn(h.partition) {
+		if len(h.rec.Intents) == 0 || !s.includes(h.partition) {
 			continue
 		}
 		for i := range h.rec.Intents {
@@ -570,7 +574,7 @@ func (m *Machine) Blockers(c *Command) ([]Holder, <-chan struct{}) {
 	defer m.locks.mu.Unlock()
 	var out []Holder
 	t := &m.locks.table
-	note := func(h *held, c placement.CollectionID, id string) {
+	note := func(h *preparedTxn, c placement.CollectionID, id string) {
 		if h != nil {
 			o := h.holder()
 			o.Collection, o.Document = c, id
@@ -633,9 +637,9 @@ func addHolder(list []Holder, h Holder) []Holder {
 // Unfinished is a committed transaction whose participants may not all have
 // resolved it.
 type Unfinished struct {
-	ID     txn.ID
-	Home   placement.PartitionID
-	Record *txn.CommittedRecord
+	ID                   txn.ID
+	CoordinatorPartition placement.PartitionID
+	Record               *txn.CommittedRecord
 }
 
 // Unfinished returns the unfinished transactions whose commit timestamp is at or below at.

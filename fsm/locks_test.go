@@ -14,22 +14,24 @@ import (
 func TestLockTableFollowsRecords(t *testing.T) {
 	rng, table := rand.New(rand.NewPCG(1, 0)), newLockTable()
 	whole := txn.Range{Collection: 1}
-	var all []*held
+	var all []*preparedTxn
 	for n := 1; n < 2000 || len(all) > 0; n++ {
 		p := placement.PartitionID(rng.IntN(3))
 		if i := rng.IntN(12); i < len(all) {
 			table.remove(all[i])
 			all = slices.Delete(all, i, i+1)
 		} else if n < 2000 {
-			h := &held{txnKey: txnKey{p, txn.ID{Time: uint64(n)}}}
+			h := &preparedTxn{txnKey: txnKey{p, txn.ID{Time: uint64(n)}}}
 			h.rec.Intents = []txn.Intent{{Collection: 1, ID: strconv.Itoa(n)}}[:rng.IntN(2)]
 			h.rec.Reads = []txn.Read{{Collection: 1, ID: "read"}}[:rng.IntN(2)]
 			h.rec.Ranges = []txn.Range{{Collection: 1, From: "read", To: "read"}, whole}[:rng.IntN(3)]
 			table.add(h)
 			all = append(all, h)
 		}
-		writes := slices.ContainsFunc(all, func(h *held) bool { return h.partition == p && len(h.rec.Intents) > 0 })
-		reads := slices.ContainsFunc(all, func(h *held) bool { return h.partition == p && len(h.rec.Reads)+len(h.rec.Ranges) > 0 })
+		writes := slices.ContainsFunc(all, func(h *preparedTxn) bool {
+			return h.partition == p && len(h.rec.Intents) > 0
+		})
+		reads := slices.ContainsFunc(all, func(h *preparedTxn) bool { return h.partition == p && len(h.rec.Reads)+len(h.rec.Ranges) > 0 })
 		writer, _ := table.intentIn(p, &whole, txn.ID{})
 		if reader := table.blocks(p, 1, "read"); (writer != nil) != writes || (reader != nil) != reads {
 			t.Fatalf("step %d: writer %v and reader %v, want %v and %v", n, writer, reader, writes, reads)
@@ -43,9 +45,9 @@ func TestLockTableFollowsRecords(t *testing.T) {
 // Releasing a range lock does not copy the list of the others, of which there may be one for each partition.
 func TestRangeLockReleaseAllocatesNothing(t *testing.T) {
 	table := newLockTable()
-	var all []*held
+	var all []*preparedTxn
 	for p := range placement.PartitionID(271) {
-		h := &held{txnKey: txnKey{partition: p}, rec: txn.PreparedRecord{Ranges: []txn.Range{{Collection: 1}}}}
+		h := &preparedTxn{txnKey: txnKey{partition: p}, rec: txn.PreparedRecord{Ranges: []txn.Range{{Collection: 1}}}}
 		table.add(h)
 		all = append(all, h)
 	}

@@ -30,10 +30,10 @@ type Options struct {
 	// OnMark is called by Apply for each Mark, after the entry's effects are readable and before the next entry is
 	// applied. It must not block. pin captures the current state as a ConsistencyCheck, which must be closed. pin is
 	// valid only until OnMark returns. If OnMark is nil, marks are ignored.
-	OnMark func(index uint64, k Mark, pin func() (*Survey, error))
+	OnMark func(index uint64, k Mark, pin func() (*ConsistencyCheck, error))
 	// CheckpointInterval is the maximum number of log indexes between two checkpoints, from 1 to 1024. Zero means
 	// 1024. It determines which rows are stored, so all replicas must use the same value. Only tests lower it.
-	TailEntries int
+	CheckpointInterval int
 	// Locate returns the partition in which a document belongs, for consistency checks. known is false if this node
 	// does not know the collection yet. If Locate is nil, the placement of documents is not checked.
 	Locate func(c placement.CollectionID, id string) (p placement.PartitionID, known bool)
@@ -68,10 +68,10 @@ type Machine struct {
 	group  placement.GroupID
 	engine *mvcc.Engine
 	log    hclog.Logger
-	onMark func(uint64, Mark, func() (*Survey, error))
+	onMark func(uint64, Mark, func() (*ConsistencyCheck, error))
 	locate func(placement.CollectionID, string) (placement.PartitionID, bool)
 
-	tailEntries uint64 // see Options.CheckpointInterval
+	checkpointInterval uint64 // see Options.CheckpointInterval
 
 	applied atomic.Uint64
 	clock   atomic.Uint64
@@ -80,7 +80,7 @@ type Machine struct {
 	view    atomic.Pointer[view]
 	// checkpointedUpTo is at or above the timestamp of every change that this group has checkpointed. It is raised
 	// before the rows become readable.
-	sealedUpTo atomic.Uint64
+	checkpointedUpTo atomic.Uint64
 
 	// swap is held for writing while Install replaces the rows. The engine does that in one durable step, but a
 	// reader that is opened during the step finds neither the old rows nor the new ones. Apply also holds it while it
@@ -95,16 +95,16 @@ type Machine struct {
 	halted error               // why Apply failed; guarded by mu
 
 	// locks is the readers' copy of the lock table. It is updated after the rows.
-	locks lockBoard
+	locks publishedLocks
 
 	// published is the part of the entry metadata that readers may use.
-	shown shownTail
+	published publishedMetadata
 
 	// newest caches the newest versions of recently used documents. It is updated after the rows and before locks.
 	newest *mvcc.Newest
 
-	columnLife atomic.Uint64 // identifies the cached columns of this state (columns.go)
-	residents  residents
+	columnGeneration atomic.Uint64 // identifies the cached columns of this state (columns.go)
+	residents        residents
 
 	// written lists the recently written rows. It is updated after the rows are readable and before locks.
 	written writtenRows
@@ -114,13 +114,13 @@ type Machine struct {
 	skips   skipCache
 
 	// changed wakes the readers that wait for changes. It is updated after the rows are readable.
-	changed changed
+	changed changeNotifier
 
 	// garbageAt is the lowest horizon at which a collection can have garbage in a partition. A sweep skips the
 	// collection until then. It is local to this replica, and a missing key means 0.
-	ripe map[countKey]hlc.Timestamp // guarded by mu
+	garbageAt map[countKey]hlc.Timestamp // guarded by mu
 	// entryGarbageAt is the same for the entries of each index.
-	entriesRipe map[placement.IndexID]hlc.Timestamp // guarded by mu
+	entryGarbageAt map[placement.IndexID]hlc.Timestamp // guarded by mu
 	// entriesLate has, for each index, the earliest timestamp of a version that was written below the clock since the
 	// last sweep of that index began. The sweep may have missed such a version.
 	entriesLate map[placement.IndexID]hlc.Timestamp // guarded by mu
@@ -134,18 +134,18 @@ type Machine struct {
 
 	// exports maps each partition that is being moved away to its *PartitionExport. Apply reports every batch to
 	// them.
-	departing sync.Map
+	exports sync.Map
 
 	// applyMu is held by Apply and Install. It guards the fields below, which only they use.
-	applyMu  sync.Mutex
-	digests  digestRing
-	requests recentRequests
-	heads    recentHeads
-	tail     tail
-	held     lockTable           // Apply's lock table; locks is a copy of it
-	gone     map[countKey]uint64 // see applier.collectedVersion
-	decoder  entryDecoder
-	scratch  scratch
+	applyMu           sync.Mutex
+	digests           digestRing
+	requests          recentRequests
+	heads             recentHeads
+	metadata          entryMetadata
+	txns              lockTable           // Apply's lock table; locks is a copy of it
+	collectedVersions map[countKey]uint64 // see applier.collectedVersion
+	decoder           entryDecoder
+	scratch           scratch
 
 	measuring sync.Mutex // held by IndexWork, which needs as much memory as Apply does for a document
 	checks    buildChecks
@@ -159,12 +159,12 @@ func Open(o Options) (*Machine, error) {
 	case o.Group == 0 || o.Group > mvcc.MaxGroup:
 		return nil, fmt.Errorf("fsm: %d cannot be a shard group's ID (1 to %d)", o.Group, mvcc.MaxGroup)
 	}
-	o.TailEntries = cmp.Or(o.TailEntries, tailEntries)
-	if o.TailEntries < 1 || o.TailEntries > tailEntries {
-		return nil, fmt.Errorf("fsm: Options.TailEntries is %d (1 to %d)", o.TailEntries, tailEntries)
+	o.CheckpointInterval = cmp.Or(o.CheckpointInterval, maxCheckpointInterval)
+	if o.CheckpointInterval < 1 || o.CheckpointInterval > maxCheckpointInterval {
+		return nil, fmt.Errorf("fsm: Options.TailEntries is %d (1 to %d)", o.CheckpointInterval, maxCheckpointInterval)
 	}
 	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
-	m := &Machine{group: o.Group, engine: o.Engine, log: o.Logger.Named("fsm").With("group", o.Group.String()), onMark: o.OnMark, locate: o.Locate, tailEntries: uint64(o.TailEntries), newest: o.Engine.Newest()}
+	m := &Machine{group: o.Group, engine: o.Engine, log: o.Logger.Named("fsm").With("group", o.Group.String()), onMark: o.OnMark, locate: o.Locate, checkpointInterval: uint64(o.CheckpointInterval), newest: o.Engine.Newest()}
 	m.images.memory = o.Engine.ImageMemory()
 	m.residents.due = make(chan struct{}, 1)
 	m.ids.memory = o.Engine.IDMemory()
@@ -177,7 +177,7 @@ func Open(o Options) (*Machine, error) {
 
 // load rebuilds the in-memory state from the rows, and publishes it.
 func (m *Machine) load() error {
-	for d := range m.departures {
+	for d := range m.eachExport {
 		d.Close()
 		d.broken.Store(true) // the export has missed these changes
 	}
@@ -187,10 +187,10 @@ func (m *Machine) load() error {
 	}
 	m.digests.reset()
 	m.digests.put(mem.meta.applied, mem.meta.digest)
-	m.requests.reset(mem.meta.youngest)
+	m.requests.reset(mem.meta.newestRequest)
 	m.heads.reset()
 	m.highest = highestKeys{}
-	m.takeTail(&mem.tail, &mem.meta)
+	m.setMetadata(&mem.metadata, &mem.meta)
 	m.written.reset(mem.meta.applied, mem.view.latestVersion(mem.meta.clock)) // before newest: see mvcc.Newest.Fill
 	m.gaps.reset()
 	m.skips.reset()
@@ -200,27 +200,27 @@ func (m *Machine) load() error {
 	if !mutant.On(mutant.NewestOutlives) {
 		m.newest.Reset()
 	}
-	m.columnLife.Store(m.engine.Columns().NewLife())
+	m.columnGeneration.Store(m.engine.Columns().NewGeneration())
 	m.changed.reset(mem.meta.clock)
 	if old := m.view.Load(); old != nil { // a snapshot was installed
-		mem.view.came, mem.view.cameLast = maps.Clone(old.came), old.cameLast
+		mem.view.arrivedAt, mem.view.lastArrival = maps.Clone(old.arrivedAt), old.lastArrival
 		for p, since := range mem.view.since {
 			if old.since[p] != since {
-				mem.view.comes(p, mem.meta.applied)
+				mem.view.noteArrival(p, mem.meta.applied)
 			}
 		}
 	}
-	m.held, m.gone = mem.txns, mem.gone
+	m.txns, m.collectedVersions = mem.txns, mem.collectedVersions
 	m.locks.replace(mem.txns.clone())
 	m.mu.Lock()
 	m.meta, m.audit, m.counts = mem.meta, mem.audit, mem.counts
 	m.sums = sumCounts(mem.counts)
-	m.ripe = map[countKey]hlc.Timestamp{}
-	m.entriesRipe = map[placement.IndexID]hlc.Timestamp{}
+	m.garbageAt = map[countKey]hlc.Timestamp{}
+	m.entryGarbageAt = map[placement.IndexID]hlc.Timestamp{}
 	m.entriesLate = map[placement.IndexID]hlc.Timestamp{}
 	m.view.Store(mem.view)
 	m.mu.Unlock()
-	m.sealedUpTo.Store(uint64(mem.meta.clock))
+	m.checkpointedUpTo.Store(uint64(mem.meta.clock))
 	m.publish(&mem.meta)
 	return nil
 }
@@ -294,7 +294,7 @@ func (m *Machine) check(p placement.PartitionID, epoch placement.Epoch) *Error {
 	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return &Error{Code: api.CodeStaleEpoch, Epoch: m.meta.epoch, Detail: v.why(m.group, p, epoch)}
+	return &Error{Code: api.CodeStaleEpoch, Epoch: m.meta.epoch, Detail: v.notOwnedDetail(m.group, p, epoch)}
 }
 
 // Horizons returns the request horizon, and the history horizons ordered by collection.
@@ -309,10 +309,10 @@ func (m *Machine) Horizons() (requests hlc.Timestamp, history []HistoryHorizon) 
 }
 
 // NewestRequestTime returns the largest time of any request ID that the group has recorded.
-func (m *Machine) Youngest() uint64 {
+func (m *Machine) NewestRequestTime() uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return m.meta.youngest
+	return m.meta.newestRequest
 }
 
 // DigestCommand returns a command with this replica's digest at its applied index. The other replicas compare their

@@ -75,15 +75,15 @@ type MoveFinish struct {
 
 // MoveState is the group-level state on which a partition depends.
 type MoveState struct {
-	Level    placement.Level
-	Clock    hlc.Timestamp // no later timestamp was assigned or closed
-	Requests hlc.Timestamp // the request horizon
-	Youngest uint64        // largest time of a request ID
-	Ordered  hlc.Timestamp // the change log is complete after this timestamp
-	History  []HistoryHorizon
-	Indexes  []MoveIndexes
-	Leases   []Lease          // live history leases
-	Kept     []HistoryHorizon // retained dropped collections, with the timestamps of their drops
+	Level         placement.Level
+	Clock         hlc.Timestamp // no later timestamp was assigned or closed
+	Requests      hlc.Timestamp // the request horizon
+	NewestRequest uint64        // largest time of a request ID
+	Ordered       hlc.Timestamp // the change log is complete after this timestamp
+	History       []HistoryHorizon
+	Indexes       []MoveIndexes
+	Leases        []Lease          // live history leases
+	Kept          []HistoryHorizon // retained dropped collections, with the timestamps of their drops
 }
 
 // MoveIndexes is the number of the last index change of a collection that a group has applied.
@@ -222,7 +222,7 @@ func (m *Move) append(dst []byte) []byte {
 //	n uvarint, (collection, at uvarint) … | n uvarint, lease … | n uvarint, (collection uvarint, dropped u64) …
 func (s *MoveState) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(s.Level))
-	for _, v := range [...]uint64{uint64(s.Clock), uint64(s.Requests), s.Youngest, uint64(s.Ordered)} {
+	for _, v := range [...]uint64{uint64(s.Clock), uint64(s.Requests), s.NewestRequest, uint64(s.Ordered)} {
 		dst = binary.BigEndian.AppendUint64(dst, v)
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(s.History)))
@@ -273,7 +273,7 @@ func (d *entryDecoder) move(kind commandKind) *Move {
 }
 
 func (d *entryDecoder) moveState() MoveState {
-	s := MoveState{Level: placement.Level(d.Uvarint32()), Clock: d.Time(), Requests: d.Time(), Youngest: d.U64(), Ordered: d.Time()}
+	s := MoveState{Level: placement.Level(d.Uvarint32()), Clock: d.Time(), Requests: d.Time(), NewestRequest: d.U64(), Ordered: d.Time()}
 	for range d.Count(1+8, len(d.B)) {
 		s.History = append(s.History, HistoryHorizon{Collection: placement.CollectionID(d.Uvarint32()), At: d.Time()})
 	}

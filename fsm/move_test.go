@@ -152,7 +152,7 @@ func (m *mover) rowsOf(i int, p placement.PartitionID) (rows []string) {
 	for _, kind := range mvcc.PartitionKinds {
 		start, end := mvcc.PartitionSpan(testGroup, kind, p)
 		err = errors.Join(err, r.Each(start, end, func(k, v []byte) error {
-			if kind == mvcc.KindAnswers || kind == mvcc.KindChanges {
+			if kind == mvcc.KindResults || kind == mvcc.KindChanges {
 				k = k[:len(k)-8]
 			}
 			rows = append(rows, hex.EncodeToString(k[4:])+" "+hex.EncodeToString(v))
@@ -173,7 +173,7 @@ func (m *mover) move(p placement.PartitionID, abort int) bool {
 	from, n := m.owners[p], m.number
 	to, rng := 1-from, m.works[0].rng
 	m.step(to, Move{Partition: p, Number: n, Begin: &MoveBegin{From: testGroup}})
-	d, err := m.groups[from].Depart(p)
+	d, err := m.groups[from].ExportPartition(p)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -215,7 +215,7 @@ func (m *mover) move(p placement.PartitionID, abort int) bool {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	if m.groups[to].Lacks(&state) != "" {
+	if m.groups[to].MoveBlocker(&state) != "" {
 		return undo()
 	}
 	if r := m.try(from, Move{Partition: p, Number: n, Fence: &MoveFence{To: testGroup}}); r.Wire.Error != nil {
@@ -321,7 +321,7 @@ func TestMoveBesideSearch(t *testing.T) {
 	do(Command{BuildIndex: r.NextBuild()})
 	part := txn.Part{Ranges: []txn.Range{{Collection: 1, Index: 1, From: "a", To: "b", At: hlc.Timestamp(at * 10)}}}
 	prepare := func(n byte) txn.State {
-		x := &Txn{ID: txn.ID{Time: at * 10, Random: [16]byte{n, 15: 1}}, Partition: 2, Epoch: 1, Prepare: &Prepare{Home: 9, Deadline: hlc.Max, Part: part}}
+		x := &Txn{ID: txn.ID{Time: at * 10, Random: [16]byte{n, 15: 1}}, Partition: 2, Epoch: 1, Prepare: &Prepare{CoordinatorPartition: 9, Deadline: hlc.Max, Part: part}}
 		return do(Command{Txn: x}).Txn.State
 	}
 	fence := func() bool {
@@ -338,7 +338,7 @@ func TestMoveBesideSearch(t *testing.T) {
 	if !fence() {
 		t.Fatal("a partition does not leave after the transaction has ended")
 	}
-	if s := prepare(2); s != txn.Refused {
+	if s := prepare(2); s != txn.VotedNo {
 		t.Fatalf("a partition has left after a search, and the transaction is %v", s)
 	}
 }
@@ -370,7 +370,7 @@ func TestMoveToNewGroup(t *testing.T) {
 	apply(Command{Raise: &Raise{To: placement.Level2}})
 	step(3, Move{Fence: &MoveFence{To: 9}})
 	step(3, Move{Discard: &MoveDiscard{Left: true, Documents: 10, Bytes: 1000}})
-	if late := r.view.Load().ordered; late <= 50 {
+	if late := r.view.Load().changeLogStart; late <= 50 {
 		t.Fatalf("changes are in order since %d already", late)
 	}
 	if page, err := r.Changes(&ChangesQuery{From: AfterChanges(45), To: 100}); err != nil || page.Until != AfterChanges(100) {
@@ -379,8 +379,8 @@ func TestMoveToNewGroup(t *testing.T) {
 	arrives(1, MoveState{Level: placement.Level2, Ordered: 50, Kept: []HistoryHorizon{{Collection: 7, At: 60}}})
 	arrives(2, MoveState{Level: placement.Level2, Ordered: 40})
 	v := r.view.Load()
-	if v.ordered != 50 || !v.isDropped(7) || v.kept[7] != 60 {
-		t.Errorf("changes are in order since %d, want 50; collection 7: dropped %t, kept since %d", v.ordered, v.isDropped(7), v.kept[7])
+	if v.changeLogStart != 50 || !v.isDropped(7) || v.retained[7] != 60 {
+		t.Errorf("changes are in order since %d, want 50; collection 7: dropped %t, kept since %d", v.changeLogStart, v.isDropped(7), v.retained[7])
 	}
 }
 
@@ -411,7 +411,7 @@ func TestMoveKeepsDropped(t *testing.T) {
 	}
 	step(b, Move{Begin: &MoveBegin{From: 1}})
 	step(a, Move{Fence: &MoveFence{To: 2}})
-	d, err := a.Depart(1)
+	d, err := a.ExportPartition(1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -521,7 +521,7 @@ func TestShiftSurvives(t *testing.T) {
 	h.do(Command{Raise: &Raise{To: placement.Level3}})
 	h.write(1, 1, api.OpInsert, "a", 0)
 	h.do(Command{Time: hlc.Timestamp(h.now), Move: &Move{Partition: 1, Number: 1, Fence: &MoveFence{To: 2}}})
-	went := h.view.Load().shifted
+	went := h.view.Load().ownershipChanged
 	if went == 0 {
 		t.Fatal("the partition went at no time")
 	}
@@ -537,8 +537,8 @@ func TestShiftSurvives(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if one, other := h.view.Load(), again.view.Load(); !one.equal(other) || other.shifted != went {
-			t.Errorf("after step %+v it went at %d, and %d after a restart; want %d", m, one.shifted, other.shifted, went)
+		if one, other := h.view.Load(), again.view.Load(); !one.equal(other) || other.ownershipChanged != went {
+			t.Errorf("after step %+v it went at %d, and %d after a restart; want %d", m, one.ownershipChanged, other.ownershipChanged, went)
 		}
 	}
 }

@@ -41,20 +41,20 @@ type partitionMove struct {
 	sum    uint64
 	at     hlc.Timestamp // the newest imported version; later, the group clock at the change of ownership
 	// ownershipChanged is the group clock when the partition last arrived or left. It is kept during a new import.
-	shifted hlc.Timestamp
+	ownershipChanged hlc.Timestamp
 }
 
 func (s *partitionMove) append(dst []byte, level placement.Level) []byte {
 	dst = appendSmall(dst, uint64(s.phase), s.number, uint64(s.group), uint64(s.since), s.seq, s.sum, uint64(s.at))
 	if level >= placement.Level3 {
-		dst = binary.BigEndian.AppendUint64(dst, uint64(s.shifted))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(s.ownershipChanged))
 	}
 	return dst
 }
 
 func (s *partitionMove) decode(row []byte) error {
 	var phase, group uint64
-	fields := []*uint64{&phase, &s.number, &group, (*uint64)(&s.since), &s.seq, &s.sum, (*uint64)(&s.at), (*uint64)(&s.shifted)}
+	fields := []*uint64{&phase, &s.number, &group, (*uint64)(&s.since), &s.seq, &s.sum, (*uint64)(&s.at), (*uint64)(&s.ownershipChanged)}
 	before3 := len(row) == 1+8*(len(fields)-1)
 	if before3 {
 		fields = fields[:len(fields)-1]
@@ -65,15 +65,15 @@ func (s *partitionMove) decode(row []byte) error {
 	}
 	s.phase, s.group = MovePhase(phase), placement.GroupID(group)
 	if before3 {
-		s.shift()
+		s.noteOwnershipChange()
 	}
 	return err
 }
 
 // noteOwnershipChange advances ownershipChanged to at, except during an import.
-func (s *partitionMove) shift() {
+func (s *partitionMove) noteOwnershipChange() {
 	if s.phase != MoveImporting && s.phase != MoveArrived {
-		s.shifted = max(s.shifted, s.at)
+		s.ownershipChanged = max(s.ownershipChanged, s.at)
 	}
 }
 
@@ -102,7 +102,7 @@ func (a *applier) move(at hlc.Timestamp, m *Move, r *Result) error {
 	if code != api.CodeOK {
 		r.Wire.Error, r.Detail = &api.Error{Code: code, Epoch: uint64(a.meta.epoch)}, detail
 	}
-	a.fold(opAnswer, nil, uint64(code))
+	a.fold(opResult, nil, uint64(code))
 	return err
 }
 
@@ -136,15 +136,15 @@ func (v *view) resident() []placement.PartitionID {
 // keepMove records a partition's last move in the view.
 func (v *view) keepMove(p placement.PartitionID, s partitionMove) {
 	v.moves[p] = s
-	v.shifted = max(v.shifted, s.shifted)
+	v.ownershipChanged = max(v.ownershipChanged, s.ownershipChanged)
 }
 
 // setMove stores the state of a partition's move.
 func (a *applier) setMove(p placement.PartitionID, s partitionMove) error {
-	if s.shifted = 0; a.level() >= placement.Level3 {
-		s.shifted = a.view.moves[p].shifted
+	if s.ownershipChanged = 0; a.level() >= placement.Level3 {
+		s.ownershipChanged = a.view.moves[p].ownershipChanged
 	}
-	s.shift()
+	s.noteOwnershipChange()
 	a.fork().keepMove(p, s)
 	a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindMove, uint32(p))
 	a.row = s.append(a.row[:0], a.level())
@@ -193,7 +193,7 @@ func (a *applier) moveRows(m *Move, r *Result) error {
 	if code != api.CodeOK {
 		r.Wire.Error, r.Detail = &api.Error{Code: code}, detail
 	}
-	a.fold(opAnswer, nil, uint64(code))
+	a.fold(opResult, nil, uint64(code))
 	return nil
 }
 
@@ -251,7 +251,7 @@ func (a *applier) storeRows(p placement.PartitionID, rows []byte) (newest hlc.Ti
 			}
 			a.key = append(a.key[:0], doc...)
 			was := prior{live: before.Version != 0 && !before.Deleted, body: before.Body, times: timesOf(&before)}
-			if err := a.keepIndexes(set, countKey{p, k.Collection}, k.ID, &next, &was); err != nil {
+			if err := a.updateIndexes(set, countKey{p, k.Collection}, k.ID, &next, &was); err != nil {
 				return err
 			}
 			before = next
@@ -269,13 +269,13 @@ func (a *applier) moveFence(at hlc.Timestamp, m *Move) (api.Code, string, error)
 		return api.CodeOK, "", nil
 	case !a.owns(p) || m.Number <= s.number:
 		return api.CodeStaleEpoch, overDetail, nil
-	case a.m.held.searching() && !mutant.On(mutant.MoveBesideSearch):
+	case a.m.txns.searching() && !mutant.On(mutant.MoveBesideSearch):
 		return api.CodeUnavailable, "a transaction that has searched an index here is not decided", nil
-	case slices.ContainsFunc(a.m.held.ranged, func(h *held) bool { return h.groupWide }) && !mutant.On(mutant.MoveBesideScan):
+	case slices.ContainsFunc(a.m.txns.ranged, func(h *preparedTxn) bool { return h.groupWide }) && !mutant.On(mutant.MoveBesideScan):
 		return api.CodeUnavailable, "a transaction that has scanned a collection here is not decided", nil
 	}
 	// This timestamp is above all closed ones, and the target will write above it.
-	if _, err := a.tick(at); err != nil {
+	if _, err := a.nextTimestamp(at); err != nil {
 		return 0, "", err
 	}
 	since := a.view.since[p]
@@ -283,15 +283,15 @@ func (a *applier) moveFence(at hlc.Timestamp, m *Move) (api.Code, string, error)
 		a.fork().disown(p)
 	}
 	a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindOwned, uint32(p))
-	err := errors.Join(a.delete(a.key), a.letGo(p), a.setMove(p, partitionMove{phase: MoveFenced, number: m.Number, group: m.Fence.To, since: since, at: a.meta.clock}))
-	a.sealNow, a.moved, a.fenced = true, true, true
+	err := errors.Join(a.delete(a.key), a.unloadPartition(p), a.setMove(p, partitionMove{phase: MoveFenced, number: m.Number, group: m.Fence.To, since: since, at: a.meta.clock}))
+	a.forceCheckpoint, a.moved, a.fenced = true, true, true
 	return api.CodeOK, "", err
 }
 
 // searching reports whether a prepared transaction has locked an index range. That lock covers the whole group, and
 // could not protect a partition that has left.
 func (t *lockTable) searching() bool {
-	return slices.ContainsFunc(t.ranged, func(h *held) bool {
+	return slices.ContainsFunc(t.ranged, func(h *preparedTxn) bool {
 		return slices.ContainsFunc(h.rec.Ranges, func(r txn.Range) bool { return r.Index != 0 })
 	})
 }
@@ -306,34 +306,34 @@ func (v *view) disown(p placement.PartitionID) {
 
 // unloadPartition writes a partition's in-memory state to its rows, and removes it from memory. It does not change
 // the digest, which already covers that state.
-func (a *applier) letGo(p placement.PartitionID) error {
-	t := &a.m.tail
+func (a *applier) unloadPartition(p placement.PartitionID) error {
+	t := &a.m.metadata
 	for k := range t.records {
 		if k.partition != p {
 			continue
 		}
-		if err := a.sealRecord(k); err != nil {
+		if err := a.checkpointRecord(k); err != nil {
 			return err
 		}
 		delete(t.records, k)
 	}
-	for k, h := range a.m.held.prepared {
+	for k, h := range a.m.txns.prepared {
 		if k.partition == p {
 			a.change(lockChange{remove: h})
 		}
 	}
-	for k := range a.m.held.committed {
+	for k := range a.m.txns.committed {
 		if k.partition == p {
 			a.change(lockChange{of: true, committed: k})
 		}
 	}
-	maps.DeleteFunc(a.m.gone, func(k countKey, _ uint64) bool { return k.partition == p })
+	maps.DeleteFunc(a.m.collectedVersions, func(k countKey, _ uint64) bool { return k.partition == p })
 	forget := func(k countKey) error {
 		if k.partition != p {
 			return nil
 		}
 		if _, young := t.counts[k]; young {
-			if err := a.sealCounts(k); err != nil {
+			if err := a.checkpointCounts(k); err != nil {
 				return err
 			}
 			delete(t.counts, k)
@@ -365,15 +365,15 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 	case s.seq != f.Seq || s.sum != f.Sum:
 		return api.CodeUnavailable, fmt.Sprintf("the rows that have come, up to %d, are not those that were sent, up to %d", s.seq, f.Seq), nil
 	}
-	if no := a.view.lacks(&f.State); no != "" {
+	if no := a.view.moveBlocker(&f.State); no != "" {
 		return api.CodeUnavailable, no, nil
 	}
 	if !mutant.On(mutant.MoveClockLeft) {
 		a.raise(f.State.Clock)
 	}
-	a.meta.youngest = max(a.meta.youngest, f.State.Youngest)
+	a.meta.newestRequest = max(a.meta.newestRequest, f.State.NewestRequest)
 	if !mutant.On(mutant.MoveRequestsUnseen) {
-		a.m.requests.reset(a.meta.youngest) // the filter lacks the imported request IDs
+		a.m.requests.reset(a.meta.newestRequest) // the filter lacks the imported request IDs
 	}
 	if err := a.horizon(&Horizon{RequestIDs: f.State.Requests}); err != nil {
 		return 0, "", err
@@ -382,11 +382,11 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 		return 0, "", err
 	}
 	// A group without partitions adopts the start of the change log from the source.
-	if f.State.Ordered > a.view.ordered || a.view.empty() {
+	if f.State.Ordered > a.view.changeLogStart || a.view.empty() {
 		v := a.fork()
-		v.ordered = f.State.Ordered
+		v.changeLogStart = f.State.Ordered
 		a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindLevel)
-		a.row = appendSmall(a.row[:0], uint64(v.level), uint64(v.ordered))
+		a.row = appendSmall(a.row[:0], uint64(v.level), uint64(v.changeLogStart))
 		if err := a.set(a.key, a.row); err != nil {
 			return 0, "", err
 		}
@@ -409,7 +409,7 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 		}
 		v := a.fork()
 		v.dropped.Set(x.Collection, struct{}{})
-		v.kept[x.Collection] = x.At
+		v.retained[x.Collection] = x.At
 		a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindDropped, uint32(x.Collection))
 		a.row = appendSmall(a.row[:0], uint64(x.At))
 		if err := a.set(a.key, a.row); err != nil {
@@ -418,7 +418,7 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 	}
 	s.phase = MoveArrived
 	// The checkpoint makes the change log continue after the source's clock.
-	a.sealNow, a.imported = true, true
+	a.forceCheckpoint, a.imported = true, true
 	return api.CodeOK, "", a.setMove(m.Partition, s)
 }
 
@@ -427,7 +427,7 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 // A lease on all collections may be older than the horizon of some of them, as when a change stream resumes. Its
 // owner reads every partition, so one group's horizon already denies it that history. From level 4 on such a lease
 // does not delay the move, and the later of the two horizons applies.
-func (v *view) lacks(s *MoveState) string {
+func (v *view) moveBlocker(s *MoveState) string {
 	if v.level != s.Level {
 		return fmt.Sprintf("the cluster level is %d there, and %d here", s.Level, v.level)
 	}
@@ -490,7 +490,7 @@ func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 	}
 	g := a.m.group
 	a.fork().own(p, since)
-	a.view.comes(p, a.meta.applied+1)
+	a.view.noteArrival(p, a.meta.applied+1)
 	a.key = mvcc.AppendNumbered(a.key[:0], g, mvcc.KindOwned, uint32(p))
 	a.row = appendSmall(a.row[:0], uint64(since))
 	if err := a.set(a.key, a.row); err != nil {
@@ -508,12 +508,12 @@ func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 	if err != nil {
 		return err
 	}
-	start, end = mvcc.PartitionSpan(g, mvcc.KindGone, p)
+	start, end = mvcc.PartitionSpan(g, mvcc.KindCollectedVersion, p)
 	err = reader.Each(start, end, func(key, value []byte) error {
 		var q, c uint32
 		var version uint64
 		err := errors.Join(mvcc.DecodeNumbered(key, &q, &c), decodeSmall("collected versions", value, &version))
-		a.m.gone[countKey{p, placement.CollectionID(c)}] = version
+		a.m.collectedVersions[countKey{p, placement.CollectionID(c)}] = version
 		return err
 	})
 	if err != nil {
@@ -536,7 +536,7 @@ func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 	if err := a.clearRange(start, end); err != nil {
 		return err
 	}
-	start, end = mvcc.AnswersSpan(g, p, a.meta.requests)
+	start, end = mvcc.ResultsSpan(g, p, a.meta.requests)
 	if err := a.clearRange(start, end); err != nil {
 		return err
 	}
@@ -545,9 +545,9 @@ func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 			return err
 		}
 		to := a.view.horizons.Get(k.collection)
-		if gone := a.view.isGone(k.collection); gone {
+		if gone := a.view.isPurged(k.collection); gone {
 			start, end = mvcc.CollectionSpan(g, p, k.collection)
-			if err := errors.Join(a.deleteRange(start, end), a.forgetGone(k)); err != nil {
+			if err := errors.Join(a.deleteRange(start, end), a.deleteCollectedVersion(k)); err != nil {
 				return err
 			}
 			a.setCounts(k, counts{})
@@ -563,9 +563,9 @@ func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 			return err
 		}
 	}
-	for _, k := range slices.SortedFunc(maps.Keys(a.m.gone), countKey.compare) {
-		if k.partition == p && a.view.isGone(k.collection) {
-			if err := a.forgetGone(k); err != nil {
+	for _, k := range slices.SortedFunc(maps.Keys(a.m.collectedVersions), countKey.compare) {
+		if k.partition == p && a.view.isPurged(k.collection) {
+			if err := a.deleteCollectedVersion(k); err != nil {
 				return err
 			}
 		}
@@ -629,7 +629,7 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 	var last []byte               // the last examined document
 	var rest []byte               // the version of last at which the next step continues, if any
 	done := map[string]struct{}{} // entries of last that are removed
-	keys := &a.room.now
+	keys := &a.indexKeys.now
 	err = reader.EachVersion(start, end, func(v mvcc.Version) (bool, error) {
 		full := size+removed >= int(d.Bytes)
 		switch {
@@ -703,7 +703,7 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 
 // HandoverInProgress reports whether a partition is fenced here, or is fully imported but not owned yet. The group
 // may own it at any moment, with transactions and writes that a check of this group does not find now.
-func (m *Machine) HandsOver() bool {
+func (m *Machine) HandoverInProgress() bool {
 	for _, s := range m.view.Load().moves {
 		if s.phase == MoveFenced || s.phase == MoveArrived {
 			return true
@@ -714,13 +714,13 @@ func (m *Machine) HandsOver() bool {
 
 // CheckOwnedSince returns a CodeStaleEpoch error if one of the partitions has arrived after the log index applied. A
 // partition brings its prepared transactions, which an earlier check for intents has missed.
-func (m *Machine) Here(applied uint64, partitions ...placement.PartitionID) error {
+func (m *Machine) CheckOwnedSince(applied uint64, partitions ...placement.PartitionID) error {
 	v := m.view.Load()
-	if v.cameLast <= applied || mutant.On(mutant.ComesUnseen) {
+	if v.lastArrival <= applied || mutant.On(mutant.ComesUnseen) {
 		return nil
 	}
 	for _, p := range partitions {
-		if v.came[p] > applied {
+		if v.arrivedAt[p] > applied {
 			epoch, _ := m.Owned()
 			return &Error{Code: api.CodeStaleEpoch, Epoch: epoch, Detail: fmt.Sprintf("partition %d has just come to %s (retry)", p, m.group)}
 		}
@@ -729,11 +729,11 @@ func (m *Machine) Here(applied uint64, partitions ...placement.PartitionID) erro
 }
 
 // CheckNoArrivals is CheckOwnedSince for all partitions.
-func (m *Machine) NoneCame(applied uint64) error {
-	if m.view.Load().cameLast <= applied {
+func (m *Machine) CheckNoArrivals(applied uint64) error {
+	if m.view.Load().lastArrival <= applied {
 		return nil
 	}
-	return refuse(api.CodeStaleEpoch, fmt.Sprintf("a partition has just come to %s (retry)", m.group))
+	return newError(api.CodeStaleEpoch, fmt.Sprintf("a partition has just come to %s (retry)", m.group))
 }
 
 // Moving returns the phase and the number of a partition's last move in this group.
@@ -747,7 +747,7 @@ func (m *Machine) Holdings() *placement.Holdings {
 	epoch, _ := m.Owned()
 	v := m.view.Load()
 	h := &placement.Holdings{Epoch: epoch, Partitions: make(map[placement.PartitionID]placement.Holding, len(v.partitions))}
-	all := [...]placement.Held{MoveImporting: placement.HeldPart, MoveArrived: placement.HeldArrived, MoveFenced: placement.HeldFenced, MoveRemoving: placement.HeldPart}
+	all := [...]placement.Held{MoveImporting: placement.HeldPartial, MoveArrived: placement.HeldArrived, MoveFenced: placement.HeldFenced, MoveRemoving: placement.HeldPartial}
 	for p, s := range v.moves {
 		h.LastMove = max(h.LastMove, s.number)
 		if held := all[s.phase]; held != placement.HeldNothing {
@@ -761,4 +761,4 @@ func (m *Machine) Holdings() *placement.Holdings {
 }
 
 // MoveBlocker returns why this group cannot accept a partition yet, or an empty string if it can.
-func (m *Machine) Lacks(s *MoveState) string { return m.view.Load().lacks(s) }
+func (m *Machine) MoveBlocker(s *MoveState) string { return m.view.Load().moveBlocker(s) }

@@ -26,7 +26,7 @@ func indexedGroups(t *testing.T) (a, b *historian) {
 // transfer is a move of partition 1, step by step.
 type transfer struct {
 	from, to         *historian
-	out              *Departure
+	out              *PartitionExport
 	number, seq, sum uint64
 }
 
@@ -34,7 +34,7 @@ func beginTransfer(from, to *historian, number uint64) *transfer {
 	x := &transfer{from: from, to: to, number: number}
 	x.step(to, Move{Begin: &MoveBegin{From: testGroup}})
 	var err error
-	if x.out, err = from.Depart(1); err != nil {
+	if x.out, err = from.ExportPartition(1); err != nil {
 		from.t.Fatal(err)
 	}
 	return x
@@ -138,7 +138,7 @@ func TestCachedVersionAfterReturn(t *testing.T) {
 	b.write(1, 1, api.OpPut, "a", 0)
 	id := txn.ID{Time: b.now, Random: [16]byte{15: 1}}
 	part := txn.Part{Writes: []txn.Write{{Collection: 1, ID: "a", Ops: []txn.Op{{Op: api.OpPut, Body: body(t, `{"n":"committed"}`)}}}}}
-	if r := b.do(Command{Time: hlc.Timestamp(b.now + 1), Txn: &Txn{ID: id, Partition: 1, Epoch: 1, Prepare: &Prepare{Home: 9, Deadline: hlc.Max, Part: part}}}); r[0].Txn.State != txn.Prepared {
+	if r := b.do(Command{Time: hlc.Timestamp(b.now + 1), Txn: &Txn{ID: id, Partition: 1, Epoch: 1, Prepare: &Prepare{CoordinatorPartition: 9, Deadline: hlc.Max, Part: part}}}); r[0].Txn.State != txn.Prepared {
 		t.Fatalf("the transaction is %v", r[0].Txn.State)
 	}
 	x = beginTransfer(b, a, 2)
@@ -168,7 +168,7 @@ func TestMoveBesideOldLease(t *testing.T) {
 	}
 	released := b.view.Load().clone()
 	released.level, state.Level = placement.Level3, placement.Level3
-	if released.lacks(&state) == "" {
+	if released.moveBlocker(&state) == "" {
 		t.Error("level 3 accepts the move")
 	}
 	x := beginTransfer(a, b, 1)
@@ -224,7 +224,7 @@ func TestDiscardBesideLateRows(t *testing.T) {
 	}
 	discard := &Move{Partition: 1, Number: 1, Discard: &MoveDiscard{Documents: 100, Bytes: 1 << 20}}
 	x.step(b, Move{Rows: &MoveRows{Seq: 1, Rows: rows}}, Command{Move: discard})
-	left, err := b.Depart(1)
+	left, err := b.ExportPartition(1)
 	if err != nil {
 		t.Fatal(err)
 	}

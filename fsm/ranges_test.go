@@ -42,9 +42,9 @@ func TestManySingleRanges(t *testing.T) {
 	})
 	// The ranges still say what has come into them.
 	p := txn.Part{Ranges: []txn.Range{{Collection: 1, From: "written0-7", To: "written0-7", At: 99}}}
-	expect(t, "a document that came", r.step(200, prepare(2, 2, p)), txn.Refused, 0)
+	expect(t, "a document that came", r.step(200, prepare(2, 2, p)), txn.VotedNo, 0)
 	p = txn.Part{Ranges: []txn.Range{{Collection: 1, From: "prepared7", To: "prepared7", At: 99}}}
-	expect(t, "a document that may come", r.step(201, prepare(3, 1, p)), txn.Refused, 0)
+	expect(t, "a document that may come", r.step(201, prepare(3, 1, p)), txn.VotedNo, 0)
 }
 
 // Nor do writes beside such a transaction: they look for a document, and not at every range.
@@ -57,12 +57,12 @@ func TestWritesBesideSingleRanges(t *testing.T) {
 		writes.Writes = append(writes.Writes, txn.Write{Collection: 1, ID: fmt.Sprint("w", i), Ops: []txn.Op{{Op: api.OpPut, Body: body(t, `{}`)}}})
 	}
 	expect(t, "prepare", r.step(95, prepare(1, 1, missed)), txn.Prepared, 95)
-	if n := len(r.held.ranged); n != 0 {
+	if n := len(r.txns.ranged); n != 0 {
 		t.Errorf("%d transactions are asked for their ranges by every write", n)
 	}
 	commit := &Commit{Parts: []PartitionPart{{Partition: 1, Part: writes}}}
 	expect(t, "commit", r.step(100, Txn{ID: txnID(2), Partition: 1, Commit: commit}), txn.Committed, 100)
-	if res := r.put(101, 1, "missed7", `{}`); res.Rival != txnID(1) {
+	if res := r.put(101, 1, "missed7", `{}`); res.Holder != txnID(1) {
 		t.Errorf("a document that must not come is written: %+v", res)
 	}
 	r.verify()

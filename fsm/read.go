@@ -34,10 +34,10 @@ type At struct {
 // readable returns an error if the replica is halted, or the collection was dropped.
 func (m *Machine) readable(c placement.CollectionID) error {
 	if err := m.Err(); err != nil {
-		return refuse(api.CodeInternal, "the replica is halted")
+		return newError(api.CodeInternal, "the replica is halted")
 	}
 	if m.view.Load().isDropped(c) {
-		return refuse(api.CodeCollectionNotFound, "the collection was dropped")
+		return newError(api.CodeCollectionNotFound, "the collection was dropped")
 	}
 	return nil
 }
@@ -45,7 +45,7 @@ func (m *Machine) readable(c placement.CollectionID) error {
 // retained returns an error if a timestamp is below the collection's history horizon.
 func (m *Machine) retained(c placement.CollectionID, at hlc.Timestamp) error {
 	if at != 0 && !mutant.On(mutant.HorizonUnread) && at < m.view.Load().horizons.Get(c) {
-		return refuse(api.CodeHistoryExpired, "that time is past the retention window")
+		return newError(api.CodeHistoryExpired, "that time is past the retention window")
 	}
 	return nil
 }
@@ -57,11 +57,11 @@ type Footprint struct {
 
 	// Throttler, if it is not nil, is called before each row of a range is returned. So a long read can yield to
 	// other work.
-	Pacer Pacer
+	Throttler Throttler
 }
 
 // Throttler slows down a long read. See Footprint.
-type Pacer interface{ Pace() }
+type Throttler interface{ Throttle() }
 
 // Range selects the documents of a collection whose IDs have a prefix. An empty prefix selects all.
 type Range struct {
@@ -83,11 +83,11 @@ func (f *Footprint) covers(k *ReadKey) bool {
 	return slices.ContainsFunc(f.Documents, func(d ReadKey) bool {
 		return d.ID == k.ID && d.Partition == k.Partition && d.Collection == k.Collection
 	}) || slices.ContainsFunc(f.Ranges, func(r Range) bool {
-		return r.Collection == k.Collection && strings.HasPrefix(k.ID, r.Prefix) && r.liesIn(k.Partition)
+		return r.Collection == k.Collection && strings.HasPrefix(k.ID, r.Prefix) && r.includes(k.Partition)
 	})
 }
 
-func (r *Range) liesIn(p placement.PartitionID) bool {
+func (r *Range) includes(p placement.PartitionID) bool {
 	found := hasPartition(r.Partitions, p) // a long list is in order
 	return found || r.Partitions == nil || slices.Contains(r.Partitions, p)
 }
@@ -104,7 +104,7 @@ func (m *Machine) Intents(f *Footprint) []Holder {
 }
 
 // IsResolved reports whether the group owns a footprint, and no intent in it can commit at or below a timestamp.
-func (m *Machine) Settled(at hlc.Timestamp, f *Footprint) bool {
+func (m *Machine) IsResolved(at hlc.Timestamp, f *Footprint) bool {
 	for i := range f.Documents {
 		if m.check(f.Documents[i].Partition, f.Documents[i].Epoch) != nil {
 			return false
@@ -199,11 +199,11 @@ func (m *Machine) Read(at hlc.Timestamp, f Footprint) Snapshot {
 // ReadResolved is Read for a caller that has resolved the transactions that were prepared at the log index applied.
 // The snapshot rejects partitions that have arrived since.
 func (m *Machine) ReadResolved(applied uint64, at hlc.Timestamp, f Footprint) Snapshot {
-	return &snapshot{visit: m.visit(applied, at, f)}
+	return &snapshot{readState: m.newReadState(applied, at, f)}
 }
 
-func (m *Machine) visit(applied uint64, at hlc.Timestamp, f Footprint) *visit {
-	v := visits.Get().(*visit)
+func (m *Machine) newReadState(applied uint64, at hlc.Timestamp, f Footprint) *readState {
+	v := readStatePool.Get().(*readState)
 	v.m, v.resolved, v.at, v.of = m, applied, at, f
 	return v
 }
@@ -239,7 +239,7 @@ func (m *Machine) Get(k ReadKey, at At, noBody bool) (api.Document, error) {
 
 // checkRead returns an error if this replica must not serve a read. It must be called after the reader is opened: a
 // horizon is raised, or a collection dropped, before a reader can miss the affected rows.
-func (v *visit) permits(k *ReadKey, at hlc.Timestamp) error {
+func (v *readState) checkRead(k *ReadKey, at hlc.Timestamp) error {
 	if route := (checkedRoute{v.m.view.Load(), k.Collection, k.Epoch}); route != v.route {
 		if err := v.m.routed(k.Collection, k.Epoch); err != nil {
 			return err
@@ -249,7 +249,7 @@ func (v *visit) permits(k *ReadKey, at hlc.Timestamp) error {
 	if err := v.m.check(k.Partition, k.Epoch); err != nil {
 		return err
 	}
-	if err := v.m.Here(v.resolved, k.Partition); err != nil {
+	if err := v.m.CheckOwnedSince(v.resolved, k.Partition); err != nil {
 		return err
 	}
 	return v.m.retained(k.Collection, at)
@@ -257,8 +257,8 @@ func (v *visit) permits(k *ReadKey, at hlc.Timestamp) error {
 
 // snapshot implements Snapshot for a Machine.
 type snapshot struct {
-	*visit        // nil: closed
-	intent []bool // parallel to the footprint's documents; nil: none has an intent
+	*readState        // nil: closed
+	intent     []bool // parallel to the footprint's documents; nil: none has an intent
 }
 
 // checkedRoute has the arguments that Machine.routed has accepted under a view.
@@ -269,50 +269,50 @@ type checkedRoute struct {
 }
 
 // readState is the pooled state of a snapshot. It opens an engine reader only when the caches miss.
-type visit struct {
-	m        *Machine
-	resolved uint64 // the applied index when the caller checked for intents
-	at       hlc.Timestamp
-	of       Footprint
-	reader   *mvcc.Reader // nil: not needed yet
-	before   *view        // from before the reader was opened, or anything was read
-	glance   bool         // an optimistic read, whose rows may come from different states
-	since    uint64       // the applied index before the reader was opened
-	route    checkedRoute // of the last lookup
-	gaps     gapReader
-	places   []placement.PartitionID // of the first range; nil: not looked up yet
-	columns  *columns                // of the range that was read last; nil: not looked up yet
-	key      []byte
-	body     []byte
-	list     []byte
+type readState struct {
+	m          *Machine
+	resolved   uint64 // the applied index when the caller checked for intents
+	at         hlc.Timestamp
+	of         Footprint
+	reader     *mvcc.Reader // nil: not needed yet
+	before     *view        // from before the reader was opened, or anything was read
+	optimistic bool         // an optimistic read, whose rows may come from different states
+	since      uint64       // the applied index before the reader was opened
+	route      checkedRoute // of the last lookup
+	gaps       gapReader
+	partitions []placement.PartitionID // of the first range; nil: not looked up yet
+	columns    *columns                // of the range that was read last; nil: not looked up yet
+	key        []byte
+	body       []byte
+	list       []byte
 
-	large     bool        // UseScanCache was called
-	image     *mvcc.Image // has the only range; nil: the engine is read
-	imageLife uint64      // of the scan cache, from before the reader was opened
+	large           bool        // UseScanCache was called
+	image           *mvcc.Image // has the only range; nil: the engine is read
+	imageGeneration uint64      // of the scan cache, from before the reader was opened
 
-	recent uint64 // rows that came from caches
-	given  uint64 // returned documents
-	bytes  uint64 // of their bodies
+	recent   uint64 // rows that came from caches
+	returned uint64 // returned documents
+	bytes    uint64 // of their bodies
 }
 
-var visits = sync.Pool{New: func() any { return new(visit) }}
+var readStatePool = sync.Pool{New: func() any { return new(readState) }}
 
 var errClosed = errors.New("fsm: the snapshot is closed")
 
 // Close releases the reader. It ignores the reader's error, which the failed method has already returned.
 func (s *snapshot) Close() {
-	v := s.visit
-	if s.visit = nil; v == nil {
+	v := s.readState
+	if s.readState = nil; v == nil {
 		return
 	}
 	if v.reader != nil {
 		_ = v.reader.Close()
 	}
 	if v.large && v.image == nil {
-		v.m.images.noteReads(v.of.Ranges[0].Collection, v.given)
+		v.m.images.noteReads(v.of.Ranges[0].Collection, v.returned)
 	}
-	*v = visit{key: v.key, body: v.body, list: v.list}
-	visits.Put(v)
+	*v = readState{key: v.key, body: v.body, list: v.list}
+	readStatePool.Put(v)
 }
 
 func (s *snapshot) Clock() hlc.Timestamp { return s.m.Clock() }
@@ -324,16 +324,16 @@ func (s *snapshot) Cost() Cost {
 	if s.reader != nil {
 		rows += s.reader.Keys
 	}
-	return Cost{Rows: rows, Skipped: rows - s.given, Bytes: s.bytes}
+	return Cost{Rows: rows, Skipped: rows - s.returned, Bytes: s.bytes}
 }
 
 // open opens the engine reader. Callers check afterwards whether the read is allowed, because the reader's state is
 // what they read.
-func (v *visit) open() (err error) {
+func (v *readState) open() (err error) {
 	if v.reader == nil {
-		v.imageLife = v.m.images.life.Load()
-		v.before, v.since, v.places = v.m.view.Load(), v.m.Applied(), nil
-		if v.reader, err = v.m.reader(); err == nil && (v.at != 0 || v.glance) {
+		v.imageGeneration = v.m.images.generation.Load()
+		v.before, v.since, v.partitions = v.m.view.Load(), v.m.Applied(), nil
+		if v.reader, err = v.m.reader(); err == nil && (v.at != 0 || v.optimistic) {
 			v.gaps = gapReader{m: v.m, view: v.before, since: v.since}
 			v.reader.Gaps = &v.gaps
 		}
@@ -342,7 +342,7 @@ func (v *visit) open() (err error) {
 }
 
 func (s *snapshot) Visit(version uint64, fn func(i int, d api.Document, err error)) error {
-	if s.visit == nil {
+	if s.readState == nil {
 		return errClosed
 	}
 	for i := range s.of.Documents {
@@ -350,11 +350,11 @@ func (s *snapshot) Visit(version uint64, fn func(i int, d api.Document, err erro
 			fn(i, api.Document{}, ErrIntent)
 			continue
 		}
-		d, refusal, err := s.get(&s.of.Documents[i], version)
+		d, rejection, err := s.get(&s.of.Documents[i], version)
 		if err != nil {
 			return err
 		}
-		fn(i, d, refusal)
+		fn(i, d, rejection)
 	}
 	return nil
 }
@@ -363,13 +363,13 @@ func (s *snapshot) Get(k ReadKey, version uint64) (api.Document, error) {
 	if err := s.within(&k); err != nil {
 		return api.Document{}, err
 	}
-	d, refusal, err := s.get(&k, version)
-	return d, errors.Join(refusal, err)
+	d, rejection, err := s.get(&k, version)
+	return d, errors.Join(rejection, err)
 }
 
 func (s *snapshot) within(k *ReadKey) error {
 	switch {
-	case s.visit == nil:
+	case s.readState == nil:
 		return errClosed
 	case !s.of.covers(k):
 		return fmt.Errorf("fsm: the snapshot was not taken to read %q of collection %d in partition %d", k.ID, k.Collection, k.Partition)
@@ -378,14 +378,14 @@ func (s *snapshot) within(k *ReadKey) error {
 }
 
 // get reads one document. err means that the engine cannot be read at all.
-func (v *visit) get(k *ReadKey, version uint64) (d api.Document, refusal, err error) {
-	if refusal = v.permits(k, v.at); refusal != nil {
-		return d, refusal, nil
+func (v *readState) get(k *ReadKey, version uint64) (d api.Document, rejection, err error) {
+	if rejection = v.checkRead(k, v.at); rejection != nil {
+		return d, rejection, nil
 	}
 	var row mvcc.Row
 	if v.image != nil && version == 0 && v.image.Get(k.ID, &row) {
 		v.recent++
-		return v.give(k.ID, &row), nil, nil
+		return v.toDocument(k.ID, &row), nil, nil
 	}
 	v.key = mvcc.AppendDocument(v.key[:0], v.m.group, k.Partition, k.Collection, k.ID)
 	found := false
@@ -400,36 +400,36 @@ func (v *visit) get(k *ReadKey, version uint64) (d api.Document, refusal, err er
 			if err = v.open(); err != nil {
 				return d, nil, err
 			}
-			if refusal = v.permits(k, v.at); refusal != nil { // again, now that the reader is open
-				return d, refusal, nil
+			if rejection = v.checkRead(k, v.at); rejection != nil { // again, now that the reader is open
+				return d, rejection, nil
 			}
 		}
 		switch {
 		case version != 0:
-			d, refusal = v.version(k, version)
-			return d, refusal, nil
+			d, rejection = v.version(k, version)
+			return d, rejection, nil
 		case v.at != 0:
-			row, found, refusal = v.reader.AtTime(v.key, v.at)
+			row, found, rejection = v.reader.AtTime(v.key, v.at)
 		default:
-			if row, found, refusal = v.reader.Newest(v.key); found && !row.Deleted {
+			if row, found, rejection = v.reader.Newest(v.key); found && !row.Deleted {
 				v.m.newest.Fill(v.key, &row, v.changed)
 			}
 		}
-		if refusal != nil {
-			return d, refusal, nil
+		if rejection != nil {
+			return d, rejection, nil
 		}
 	}
 	switch {
 	case found && !row.Deleted:
-		return v.give(k.ID, &row), nil, nil
+		return v.toDocument(k.ID, &row), nil, nil
 	case v.at != 0:
-		return d, refuse(api.CodeVersionNotFound, ""), nil
+		return d, newError(api.CodeVersionNotFound, ""), nil
 	}
-	return d, refuse(api.CodeNotFound, ""), nil
+	return d, newError(api.CodeNotFound, ""), nil
 }
 
 // changed reports whether the document at v.key may have been written since the reader was opened.
-func (v *visit) changed() bool {
+func (v *readState) changed() bool {
 	if mutant.On(mutant.NewestFilledLate) {
 		return false
 	}
@@ -439,12 +439,12 @@ func (v *visit) changed() bool {
 }
 
 // version reads a version of the document with the key v.key.
-func (v *visit) version(k *ReadKey, version uint64) (d api.Document, err error) {
+func (v *readState) version(k *ReadKey, version uint64) (d api.Document, err error) {
 	newest, hit := uint64(0), false
 	err = keptVersions(v.reader, v.key, func(row mvcc.Row) (bool, error) {
 		newest = max(newest, row.Version)
 		if row.Version == version {
-			d, hit = v.give(k.ID, &row), true
+			d, hit = v.toDocument(k.ID, &row), true
 		}
 		return row.Version > version, nil
 	})
@@ -452,7 +452,7 @@ func (v *visit) version(k *ReadKey, version uint64) (d api.Document, err error) 
 	case err != nil:
 		return api.Document{}, err
 	case newest == 0:
-		return d, refuse(api.CodeNotFound, "")
+		return d, newError(api.CodeNotFound, "")
 	case hit && d.Deleted:
 		return api.Document{}, &Error{Code: api.CodeVersionNotFound, Version: newest, Detail: "that version is a deletion"}
 	case hit:
@@ -478,12 +478,12 @@ func keptVersions(r *mvcc.Reader, key []byte, fn func(mvcc.Row) (more bool, err 
 }
 
 // toDocument converts a row into a document, whose body aliases the row, and counts its cost.
-func (v *visit) give(id string, row *mvcc.Row) api.Document {
+func (v *readState) toDocument(id string, row *mvcc.Row) api.Document {
 	d := api.Document{ID: id, Version: row.Version, CreatedAt: uint64(row.Created), UpdatedAt: uint64(row.Updated), Deleted: row.Deleted}
 	if !row.Deleted {
 		d.Body = row.Body
 	}
-	v.given++
+	v.returned++
 	v.bytes += uint64(len(d.Body))
 	return d
 }
@@ -498,7 +498,7 @@ func (s *snapshot) History(k ReadKey, before uint64, limit int, noBody bool) (do
 	if err := s.open(); err != nil {
 		return nil, false, err
 	}
-	if err := s.permits(&k, 0); err != nil {
+	if err := s.checkRead(&k, 0); err != nil {
 		return nil, false, err
 	}
 	any, size := false, 0
@@ -516,7 +516,7 @@ func (s *snapshot) History(k ReadKey, before uint64, limit int, noBody bool) (do
 			more = true
 			return false, nil
 		}
-		d := s.give(k.ID, &row)
+		d := s.toDocument(k.ID, &row)
 		if d.Body = bytes.Clone(d.Body); noBody {
 			d.Body = nil
 		}
@@ -524,7 +524,7 @@ func (s *snapshot) History(k ReadKey, before uint64, limit int, noBody bool) (do
 		return true, nil
 	})
 	if err == nil && !any {
-		err = refuse(api.CodeNotFound, "")
+		err = newError(api.CodeNotFound, "")
 	}
 	return docs, more, err
 }
@@ -564,20 +564,20 @@ func (m *Machine) partitions(s *Range) ([]placement.PartitionID, error) {
 
 // scan converts a range into an engine scan, or returns an error if it must not be read.
 func (s *snapshot) scan(in int) (*mvcc.Scan, error) {
-	if s.visit == nil {
+	if s.readState == nil {
 		return nil, errClosed
 	}
 	if err := s.open(); err != nil {
 		return nil, err
 	}
 	r := &s.of.Ranges[in]
-	ps, err := s.lies(in)
+	ps, err := s.rangePartitions(in)
 	return &mvcc.Scan{Group: s.m.group, Partitions: ps, Collection: r.Collection, Prefix: r.Prefix, At: s.at}, err
 }
 
 // rangePartitions returns the partitions of a range, or an error if it must not be read.
-func (s *snapshot) lies(in int) ([]placement.PartitionID, error) {
-	if s.visit == nil {
+func (s *snapshot) rangePartitions(in int) ([]placement.PartitionID, error) {
+	if s.readState == nil {
 		return nil, errClosed
 	}
 	r := &s.of.Ranges[in]
@@ -587,22 +587,22 @@ func (s *snapshot) lies(in int) ([]placement.PartitionID, error) {
 	if err := s.m.retained(r.Collection, s.at); err != nil {
 		return nil, err
 	}
-	if in == 0 && s.places != nil {
-		return s.places, nil
+	if in == 0 && s.partitions != nil {
+		return s.partitions, nil
 	}
 	ps, err := s.m.partitions(r)
 	if err == nil {
-		err = s.m.Here(s.resolved, ps...)
+		err = s.m.CheckOwnedSince(s.resolved, ps...)
 	}
 	if in == 0 && err == nil {
-		s.places = ps
+		s.partitions = ps
 	}
 	return ps, err
 }
 
-func (s *snapshot) pace() {
-	if s.of.Pacer != nil {
-		s.of.Pacer.Pace()
+func (s *snapshot) throttle() {
+	if s.of.Throttler != nil {
+		s.of.Throttler.Throttle()
 	}
 }
 
@@ -614,9 +614,9 @@ func (s *snapshot) Iterate(in int, after string, reverse bool, fn func(d api.Doc
 	if s.image != nil {
 		wanted := partitionSet(scan.Partitions)
 		s.image.Documents(after, reverse, func(p placement.PartitionID, id string, row *mvcc.Row) bool {
-			s.pace()
+			s.throttle()
 			s.recent++
-			return int(p) >= len(wanted) || !wanted[p] || fn(s.give(id, row))
+			return int(p) >= len(wanted) || !wanted[p] || fn(s.toDocument(id, row))
 		})
 		return nil
 	}
@@ -626,8 +626,8 @@ func (s *snapshot) Iterate(in int, after string, reverse bool, fn func(d api.Doc
 		return err
 	}
 	return s.reader.Documents(scan, func(id string, row mvcc.Row) bool {
-		s.pace()
-		return fn(s.give(id, &row))
+		s.throttle()
+		return fn(s.toDocument(id, &row))
 	})
 }
 
@@ -664,7 +664,7 @@ func (s *snapshot) ByPartition(in int, after, inside string, fn func(p placement
 // skipEmpty removes the partitions without rows from a scan, to save a seek in each. The counts are published
 // after the rows, so it needs a timestamp or a validation.
 func (s *snapshot) skipEmpty(scan *mvcc.Scan) {
-	if s.at != 0 || s.glance {
+	if s.at != 0 || s.optimistic {
 		scan.Partitions = s.m.occupied(s.before, scan.Collection, scan.Partitions)
 	}
 }
@@ -674,25 +674,25 @@ func (s *snapshot) byPartition(scan *mvcc.Scan, inside string, fn func(placement
 	var d api.Document
 	if s.image != nil {
 		s.image.ByPartition(scan, inside, func(p placement.PartitionID, id string, row *mvcc.Row) bool {
-			s.pace()
+			s.throttle()
 			s.recent++
-			d = s.give(id, row)
+			d = s.toDocument(id, row)
 			return fn(p, &d)
 		})
 		return nil
 	}
 	return s.reader.ByPartition(scan, inside, func(p placement.PartitionID, id string, row mvcc.Row) bool {
-		s.pace()
-		d = s.give(id, &row)
+		s.throttle()
+		d = s.toDocument(id, &row)
 		return fn(p, &d)
 	})
 }
 
 func (s *snapshot) Count(in int) (docs, bytes uint64, err error) {
-	if s.visit != nil && s.at == 0 && s.of.Ranges[in].Prefix == "" {
+	if s.readState != nil && s.at == 0 && s.of.Ranges[in].Prefix == "" {
 		docs, bytes, err = s.m.Count(s.of.Ranges[in].Collection)
 		if err == nil { // a partition that has left is missing from the count, so check afterwards
-			_, err = s.lies(in)
+			_, err = s.rangePartitions(in)
 		}
 		return docs, bytes, err
 	}
@@ -701,7 +701,7 @@ func (s *snapshot) Count(in int) (docs, bytes uint64, err error) {
 		return 0, 0, err
 	}
 	docs, err = s.reader.Count(scan)
-	s.given += docs
+	s.returned += docs
 	return docs, 0, err
 }
 

@@ -35,11 +35,11 @@ func (r Rejection) Command() Command {
 	switch {
 	case request != nil: // the write of one document, whose result is stored under its request ID
 		t.Commit = &Commit{Parts: []PartitionPart{{Partition: t.Partition}}}
-		t.Request = &Request{ID: *request, Refused: &Refused{Code: r.Reason.Code, Detail: r.Reason.Detail}}
-	case r.Of.Txn.Prepare != nil && r.Of.Txn.Prepare.Home != t.Partition: // a participant votes no
+		t.Request = &Request{ID: *request, Rejected: &RejectedWrite{Code: r.Reason.Code, Detail: r.Reason.Detail}}
+	case r.Of.Txn.Prepare != nil && r.Of.Txn.Prepare.CoordinatorPartition != t.Partition: // a participant votes no
 		t.Poll = &Poll{Deny: true}
 	default: // the coordinator partition aborts
-		t.Settle = &Settle{Abort: true}
+		t.Push = &PushTxn{Abort: true}
 	}
 	return Command{Txn: &t}
 }
@@ -49,25 +49,25 @@ func (r Rejection) Result(res Result) (Result, error) {
 	if res.Txn == nil { // the group did not run it
 		return res, nil
 	}
-	answer := *res.Txn
+	response := *res.Txn
 	if r.Of.Write != nil {
-		return writeResult(&r.Of.Write.Item, &answer)
+		return writeResult(&r.Of.Write.Item, &response)
 	}
 	switch {
-	case answer.State == txn.Staged && r.Of.Txn.Prepare != nil: // the response to a repeated Prepare
-		answer.State, answer.Participants = txn.Prepared, nil
-	case answer.Write == nil && (answer.State == txn.Refused || answer.State == txn.Aborted):
-		answer.Conflict = r.Reason
+	case response.State == txn.Staged && r.Of.Txn.Prepare != nil: // the response to a repeated Prepare
+		response.State, response.Participants = txn.Prepared, nil
+	case response.Write == nil && (response.State == txn.VotedNo || response.State == txn.Aborted):
+		response.Conflict = r.Reason
 	}
-	return Result{Txn: &answer}, nil
+	return Result{Txn: &response}, nil
 }
 
 // writeResult returns the result that is stored under a write's request ID.
-func writeResult(item *api.WriteItem, answer *txn.Answer) (Result, error) {
-	if answer.Write == nil {
+func writeResult(item *api.WriteItem, response *txn.Response) (Result, error) {
+	if response.Write == nil {
 		return Result{Wire: api.WriteResult{Error: &api.Error{Code: api.CodeOutcomeExpired}}}, nil
 	}
-	res, err := RequestAnswer(answer)
+	res, err := RequestResult(response)
 	if res.Wire.Error == nil && item.ReturnDoc && (item.Op == api.OpPut || item.Op == api.OpInsert) {
 		res.Wire.Doc = item.Body
 	}

@@ -21,8 +21,8 @@ func TestRejectionIsFinal(t *testing.T) {
 	commit, others := &Commit{Parts: []PartitionPart{{1, part}}}, []placement.PartitionID{2}
 	for name, c := range map[string]Command{
 		"write":               {Write: &Write{Partition: 1, Epoch: 1, Collection: 1, Item: item}},
-		"prepare":             step(Txn{Prepare: &Prepare{Home: 2, Part: part}}),
-		"stage":               step(Txn{Prepare: &Prepare{Home: 1, Participants: others, Part: part}}),
+		"prepare":             step(Txn{Prepare: &Prepare{CoordinatorPartition: 2, Part: part}}),
+		"stage":               step(Txn{Prepare: &Prepare{CoordinatorPartition: 1, Participants: others, Part: part}}),
 		"decide":              step(Txn{Decide: &Decide{Participants: others, Part: part}}),
 		"commit":              step(Txn{Commit: commit}),
 		"decide of a request": step(Txn{Decide: &Decide{Participants: others, Part: part}, Request: &Request{ID: id}}),
@@ -63,7 +63,7 @@ func outcomeOf(t *testing.T, res Result) (ok bool, detail string) {
 	case a == nil:
 		return res.Wire.Error == nil, res.Detail
 	case a.Write != nil:
-		kept, err := RequestAnswer(a)
+		kept, err := RequestResult(a)
 		if err != nil {
 			t.Fatal(err)
 		}

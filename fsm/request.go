@@ -28,25 +28,25 @@ type Request struct {
 	ID      api.RequestID
 	KeepDoc bool // the result includes the document
 	// Rejected is the result to store if the transaction's reads are still valid. Such a transaction writes nothing.
-	Refused *Refused
+	Rejected *RejectedWrite
 }
 
 // RejectedWrite is the reason for which a write is permanently rejected.
-type Refused struct {
+type RejectedWrite struct {
 	Code    api.Code
 	Version uint64 // the document's current version, where relevant
 	Detail  string // at most 255 bytes are stored
 }
 
 const (
-	requestKeepDoc = 1 << 0
-	requestRefused = 1 << 1
+	requestKeepDoc  = 1 << 0
+	requestRejected = 1 << 1
 )
 
 func (q *Request) encodedLen() int {
 	n := 8 + 16 + 1
-	if q.Refused != nil {
-		n += 3 + 10 + 2 + len(q.Refused.Detail)
+	if q.Rejected != nil {
+		n += 3 + 10 + 2 + len(q.Rejected.Detail)
 	}
 	return n
 }
@@ -57,28 +57,28 @@ func (q *Request) append(dst []byte) []byte {
 	if q.KeepDoc {
 		flags |= requestKeepDoc
 	}
-	if q.Refused == nil {
+	if q.Rejected == nil {
 		return append(dst, flags)
 	}
-	dst = append(dst, flags|requestRefused)
-	dst = binary.AppendUvarint(dst, uint64(q.Refused.Code))
-	dst = binary.AppendUvarint(dst, q.Refused.Version)
-	return field.AppendBytes(dst, q.Refused.Detail)
+	dst = append(dst, flags|requestRejected)
+	dst = binary.AppendUvarint(dst, uint64(q.Rejected.Code))
+	dst = binary.AppendUvarint(dst, q.Rejected.Version)
+	return field.AppendBytes(dst, q.Rejected.Detail)
 }
 
 func readRequest(r *txn.Reader) *Request {
 	q := &Request{ID: api.RequestID(r.ID())}
 	flags := r.U8()
-	if flags&^(requestKeepDoc|requestRefused) != 0 {
+	if flags&^(requestKeepDoc|requestRejected) != 0 {
 		r.Fail(fmt.Errorf("a request with flags %#x", flags))
 	}
 	q.KeepDoc = flags&requestKeepDoc != 0
-	if flags&requestRefused != 0 {
+	if flags&requestRejected != 0 {
 		code := r.Uvarint()
 		if code == 0 || code > 1<<16-1 {
 			r.Fail(fmt.Errorf("a refusal with code %d", code))
 		}
-		q.Refused = &Refused{Code: api.Code(code), Version: r.Uvarint(), Detail: r.Text(maxAnswerDetail)}
+		q.Rejected = &RejectedWrite{Code: api.Code(code), Version: r.Uvarint(), Detail: r.Text(maxResultDetail)}
 	}
 	return q
 }
@@ -92,44 +92,44 @@ func (t *Txn) checkRequest() error {
 	if q == nil {
 		return nil
 	}
-	var home *txn.Part
+	var coordinator *txn.Part
 	writes := 0
 	switch {
 	case t.Decide != nil:
-		home, writes = &t.Decide.Part, 1
+		coordinator, writes = &t.Decide.Part, 1
 	case t.Commit != nil:
-		if i := slices.IndexFunc(t.Commit.Parts, t.atHome); i >= 0 {
-			home = &t.Commit.Parts[i].Part
+		if i := slices.IndexFunc(t.Commit.Parts, t.isCoordinatorPart); i >= 0 {
+			coordinator = &t.Commit.Parts[i].Part
 		}
 		for i := range t.Commit.Parts {
 			writes += len(t.Commit.Parts[i].Part.Writes)
 		}
 	}
 	switch {
-	case home == nil:
+	case coordinator == nil:
 		return errors.New("a request without a home")
-	case q.Refused != nil && writes > 0:
+	case q.Rejected != nil && writes > 0:
 		return errors.New("a refusal that writes")
-	case q.Refused != nil && (q.Refused.Code == api.CodeOK || len(q.Refused.Detail) > maxAnswerDetail):
-		return fmt.Errorf("a refusal with code %d and %d bytes of detail", q.Refused.Code, len(q.Refused.Detail))
-	case q.Refused == nil && len(home.Writes) == 0:
+	case q.Rejected != nil && (q.Rejected.Code == api.CodeOK || len(q.Rejected.Detail) > maxResultDetail):
+		return fmt.Errorf("a refusal with code %d and %d bytes of detail", q.Rejected.Code, len(q.Rejected.Detail))
+	case q.Rejected == nil && len(coordinator.Writes) == 0:
 		return errors.New("a request that writes no document")
 	}
 	return nil
 }
 
-func (t *Txn) atHome(p PartitionPart) bool { return p.Partition == t.Partition }
+func (t *Txn) isCoordinatorPart(p PartitionPart) bool { return p.Partition == t.Partition }
 
 // knownRequest returns the stored result of a transaction's request, or nil.
 func (a *applier) knownRequest(t *Txn) ([]byte, error) {
 	if t.Request == nil {
 		return nil, nil
 	}
-	answer, found, err := a.firstAnswer(t.Partition, &t.Request.ID, ofRequest)
+	result, found, err := a.findResult(t.Partition, &t.Request.ID, ofRequest)
 	if err != nil || !found {
 		return nil, err
 	}
-	return bytes.Clone(answer), nil
+	return bytes.Clone(result), nil
 }
 
 // expiredRequest reports whether the transaction has a request whose ID is below the request horizon.
@@ -146,24 +146,24 @@ func (a *applier) recordWrite(t *Txn, n *txn.Intent, c hlc.Timestamp) ([]byte, e
 	if !n.Deleted {
 		r.Wire.Doc = n.Body
 	}
-	return a.recordAnswer(t, &r)
+	return a.recordResult(t, &r)
 }
 
 // recordRejection stores the rejection of a request, and returns it in encoded form.
-func (a *applier) recordRefusal(t *Txn) ([]byte, error) {
-	no := t.Request.Refused
-	return a.recordAnswer(t, &Result{Wire: api.WriteResult{Error: &api.Error{Code: no.Code, Version: no.Version}}, Detail: strings.Clone(no.Detail)})
+func (a *applier) recordRejection(t *Txn) ([]byte, error) {
+	no := t.Request.Rejected
+	return a.recordResult(t, &Result{Wire: api.WriteResult{Error: &api.Error{Code: no.Code, Version: no.Version}}, Detail: strings.Clone(no.Detail)})
 }
 
-func (a *applier) recordAnswer(t *Txn, r *Result) ([]byte, error) {
-	return appendAnswer(nil, r, t.Request.KeepDoc), a.remember(&t.Request.ID, t.Partition, r, t.Request.KeepDoc)
+func (a *applier) recordResult(t *Txn, r *Result) ([]byte, error) {
+	return appendResult(nil, r, t.Request.KeepDoc), a.storeResult(&t.Request.ID, t.Partition, r, t.Request.KeepDoc)
 }
 
-// RequestResult decodes the result of a transaction's request from txn.Answer.Write. It copies Duplicate from the
+// RequestResult decodes the result of a transaction's request from txn.Response.Write. It copies Duplicate from the
 // response.
-func RequestAnswer(a *txn.Answer) (Result, error) {
+func RequestResult(a *txn.Response) (Result, error) {
 	var r Result
-	if err := decodeAnswer(a.Write, &r); err != nil {
+	if err := decodeResult(a.Write, &r); err != nil {
 		return r, err
 	}
 	r.Wire.Duplicate = a.Duplicate
@@ -173,7 +173,7 @@ func RequestAnswer(a *txn.Answer) (Result, error) {
 // Evaluate applies a write to a document with this version and body, which exists if live is set. It returns the new
 // body, nil for a delete, or the rejection. A restore is evaluated as a put of the restored body. lim.Form is that of
 // the cluster level that the caller knows. If the body has a later form, that form is already in force, and is used.
-func Evaluate(w *api.WriteItem, live bool, version uint64, body []byte, now hlc.Timestamp, lim doc.Limits) ([]byte, *Refused) {
+func Evaluate(w *api.WriteItem, live bool, version uint64, body []byte, now hlc.Timestamp, lim doc.Limits) ([]byte, *RejectedWrite) {
 	if no := conditions(w, live, version); no != nil {
 		return nil, no.exported()
 	}
@@ -202,7 +202,7 @@ func Evaluate(w *api.WriteItem, live bool, version uint64, body []byte, now hlc.
 }
 
 // CheckConditions returns why a write's conditions do not hold for a document, or nil.
-func CheckConditions(w *api.WriteItem, live bool, version uint64) *Refused {
+func CheckConditions(w *api.WriteItem, live bool, version uint64) *RejectedWrite {
 	if no := conditions(w, live, version); no != nil {
 		return no.exported()
 	}
@@ -214,6 +214,6 @@ func isForm1(body []byte) bool {
 	return doc.CheckBody(body, doc.Limits{MaxBytes: api.MaxDocumentBytes}) == nil
 }
 
-func (no *refusal) exported() *Refused {
-	return &Refused{Code: no.code, Version: no.version, Detail: KeptDetail(no.detail)}
+func (no *writeRejection) exported() *RejectedWrite {
+	return &RejectedWrite{Code: no.code, Version: no.version, Detail: TruncateDetail(no.detail)}
 }

@@ -32,12 +32,12 @@ func attempt(n uint64, q *Request, part txn.Part) Txn {
 	return Txn{ID: txnID(n), Request: q, Commit: &Commit{Parts: []PartitionPart{{0, part}}}}
 }
 
-func (r *txnRig) answer(what string, a txn.Answer) Result {
+func (r *txnRig) answer(what string, a txn.Response) Result {
 	r.t.Helper()
 	if a.Write == nil {
 		r.t.Fatalf("%s: no answer to the request: %+v (%+v)", what, a, a.Conflict)
 	}
-	res, err := RequestAnswer(&a)
+	res, err := RequestResult(&a)
 	if err != nil {
 		r.t.Fatalf("%s: %v", what, err)
 	}
@@ -56,7 +56,7 @@ func TestRequestOnce(t *testing.T) {
 		for name, x := range map[string]Txn{
 			"the same attempt": attempt(1, q, writing(t, "a", `{"v":1}`, 0, "0:x", "")),
 			"another":          attempt(2, q, writing(t, "a", `{"v":2}`, 100, "0:y", "0:x")),
-			"a refusal":        attempt(3, &Request{ID: q.ID, Refused: &Refused{Code: api.CodeDuplicateValue}}, txn.Part{Reads: []txn.Read{{Collection: 1, ID: "a", At: 100}}}),
+			"a refusal":        attempt(3, &Request{ID: q.ID, Rejected: &RejectedWrite{Code: api.CodeDuplicateValue}}, txn.Part{Reads: []txn.Read{{Collection: 1, ID: "a", At: 100}}}),
 			"in two phases":    {ID: txnID(4), Request: q, Decide: &Decide{MaxP: 90, Participants: []placement.PartitionID{1}, Part: writing(t, "a", `{"v":3}`, 100, "", "")}},
 		} {
 			a := r.step(200, x)
@@ -84,7 +84,7 @@ func TestRequestOnce(t *testing.T) {
 	if res := r.answer("decide", a); res.Wire.Version != 2 || res.Wire.Created || string(res.Wire.Doc) != string(body(t, `{"v":4}`)) {
 		t.Errorf("decide: %+v", res.Wire)
 	}
-	expect(t, "settle", r.step(320, Txn{ID: txnID(5), Settle: &Settle{Abort: true}}), txn.Committed, 400)
+	expect(t, "settle", r.step(320, Txn{ID: txnID(5), Push: &PushTxn{Abort: true}}), txn.Committed, 400)
 	a = r.step(330, decide)
 	expect(t, "decide again", a, txn.Committed, 400)
 	if res := r.answer("decide again", a); res.Wire.Version != 2 || !res.Wire.Duplicate {
@@ -97,7 +97,9 @@ func TestRequestRefused(t *testing.T) {
 	r := newTxnRig(t)
 	r.put(100, 0, "a", `{"v":1}`)
 	q := func(n uint64) *Request {
-		return &Request{ID: request(50, n), Refused: &Refused{Code: api.CodeVersionConflict, Version: 7, Detail: "why"}}
+		return &Request{
+			ID: request(50, n), Rejected: &RejectedWrite{Code: api.CodeVersionConflict, Version: 7, Detail: "why"},
+		}
 	}
 	read := func(at uint64) txn.Part {
 		return txn.Part{Reads: []txn.Read{{Collection: 1, ID: "a", At: hlc.Timestamp(at)}}}
@@ -130,7 +132,7 @@ func TestEntries(t *testing.T) {
 	r := newTxnRig(t)
 	n := uint64(100)
 	next := func() *Request { n++; return &Request{ID: request(50, n)} }
-	commit := func(part txn.Part) txn.Answer {
+	commit := func(part txn.Part) txn.Response {
 		r.t.Helper()
 		q := next()
 		return r.step(hlc.Timestamp(n), attempt(n, q, part))
@@ -164,7 +166,7 @@ func TestEntries(t *testing.T) {
 	if _, err := r.Get(ReadKey{Epoch: 1, Collection: entries, ID: "0:x"}, At{}, false); !gone(err) {
 		t.Errorf("an entry of a dropped collection: %v", err)
 	}
-	if a := r.step(510, prepare(900, 0, txn.Part{Writes: []txn.Write{{Collection: entries, ID: "0:q", Ops: []txn.Op{{Op: api.OpInsert, Body: unique.Body("q")}}}}})); a.State != txn.Refused {
+	if a := r.step(510, prepare(900, 0, txn.Part{Writes: []txn.Write{{Collection: entries, ID: "0:q", Ops: []txn.Op{{Op: api.OpInsert, Body: unique.Body("q")}}}}})); a.State != txn.VotedNo {
 		t.Errorf("an entry was prepared in a dropped collection: %+v", a)
 	}
 }
@@ -177,7 +179,7 @@ func gone(err error) bool {
 // A request that its transaction does not fit is no command.
 func TestRequestFits(t *testing.T) {
 	q := &Request{ID: request(50, 1)}
-	no := &Request{ID: request(50, 1), Refused: &Refused{Code: api.CodeNotFound}}
+	no := &Request{ID: request(50, 1), Rejected: &RejectedWrite{Code: api.CodeNotFound}}
 	for name, x := range map[string]Txn{
 		"nothing written":    attempt(1, q, txn.Part{}),
 		"a refusal writes":   attempt(1, no, writes(t, "a", `{}`)),

@@ -61,7 +61,7 @@ type residents struct {
 type resident struct {
 	prefix string // of the keys of its rows, without the group
 	byKey  bool   // it summarizes several keys, each of which ends at the first zero byte after prefix
-	share  mvcc.Residence
+	share  mvcc.Reservation
 
 	lookups, bytes atomic.Int64
 
@@ -271,15 +271,15 @@ func (m *Machine) charge(r *resident, data Resident) bool {
 }
 
 // buildResident fills a fresh copy. It has no data afterwards if it does not fit, or was dropped meanwhile.
-func (m *Machine) buildResident(r *resident, data Resident, pace func()) (residentView, error) {
+func (m *Machine) buildResident(r *resident, data Resident, throttle func()) (residentView, error) {
 	entries, fits := 0, m.charge(r, data)
 	partitions := map[placement.PartitionID]bool{}
 	reader, err := m.reader()
 	if err == nil {
 		key := []byte(r.prefix[keyHeader-groupBytes:])
-		w := mvcc.Walk{Group: m.group, Index: r.index(), From: key, To: index.After(key), At: r.floor}
+		w := mvcc.IndexScan{Group: m.group, Index: r.index(), From: key, To: index.After(key), At: r.floor}
 		err = reader.Entries(&w, func(e mvcc.Entry) (bool, error) {
-			pace()
+			throttle()
 			data.Add(&e)
 			if r.byKey && !partitions[e.Partition] {
 				partitions[e.Partition] = true

@@ -29,20 +29,20 @@ type ResidentKeys struct {
 }
 
 // resident returns the copy of some entries of a range, if one serves the snapshot.
-func (s *snapshot) resident(in int, x *plan.Index, read *ResidentRead, byKey bool) (v residentView, places []placement.PartitionID, err error) {
-	if s.visit == nil {
+func (s *snapshot) resident(in int, x *plan.Index, read *ResidentRead, byKey bool) (v residentView, inPartitions []placement.PartitionID, err error) {
+	if s.readState == nil {
 		return v, nil, errClosed
 	}
 	if err := s.open(); err != nil {
 		return v, nil, err
 	}
-	if places, err = s.lies(in); err != nil {
+	if inPartitions, err = s.rangePartitions(in); err != nil {
 		return v, nil, err
 	}
 	head := mvcc.AppendNumbered(nil, 0, mvcc.KindIndex, x.Number)[groupBytes:]
 	v, fresh := s.m.residentOf(string(head)+string(read.Key), byKey, read.Suits)
 	if fresh != nil {
-		built, err := s.m.buildResident(fresh, read.New(), s.pace)
+		built, err := s.m.buildResident(fresh, read.New(), s.throttle)
 		if err != nil {
 			return v, nil, err
 		}
@@ -53,19 +53,19 @@ func (s *snapshot) resident(in int, x *plan.Index, read *ResidentRead, byKey boo
 	v.rewind(s.at)
 	// A copy that was built after its index was dropped is empty.
 	if _, live := s.m.view.Load().indexed(placement.IndexID(x.Number)); live == nil || !v.serves(s.at) {
-		return residentView{}, places, nil
+		return residentView{}, inPartitions, nil
 	}
 	// The copy may be newer than the reader: it has no entries of a partition that has left since.
 	if _, err := s.m.partitions(&s.of.Ranges[in]); err != nil {
 		return v, nil, err
 	}
 	s.m.keepResident(v)
-	return v, places, s.m.Here(s.resolved, places...)
+	return v, inPartitions, s.m.CheckOwnedSince(s.resolved, inPartitions...)
 }
 
 // Resident reads the entries of one key like Entries, but in no order, and from memory if it can.
 func (s *snapshot) Resident(in int, x *plan.Index, read *ResidentRead) error {
-	v, places, err := s.resident(in, x, read, false)
+	v, inPartitions, err := s.resident(in, x, read, false)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (s *snapshot) Resident(in int, x *plan.Index, read *ResidentRead) error {
 	}
 	prefix := s.of.Ranges[in].Prefix
 	more := read.Copy(v.data, func(p placement.PartitionID, id string) bool {
-		_, isInRange := slices.BinarySearch(places, p)
+		_, isInRange := slices.BinarySearch(inPartitions, p)
 		return isInRange && strings.HasPrefix(id, prefix) && !changed[id]
 	})
 	rows := slices.Compact(slices.Sorted(slices.Values(v.changed))) // each merge may list a row again
@@ -94,12 +94,12 @@ func (s *snapshot) Resident(in int, x *plan.Index, read *ResidentRead) error {
 
 // ResidentKeys returns the summary of the keys with a prefix, or nil if the replica has none for the snapshot.
 func (s *snapshot) ResidentKeys(in int, x *plan.Index, prefix []byte, summary func() Resident) (*ResidentKeys, error) {
-	v, places, err := s.resident(in, x, &ResidentRead{Key: prefix, New: summary}, true)
+	v, inPartitions, err := s.resident(in, x, &ResidentRead{Key: prefix, New: summary}, true)
 	if err != nil || v.data == nil {
 		return nil, err
 	}
 	isOutside := func(p placement.PartitionID) bool {
-		_, found := slices.BinarySearch(places, p)
+		_, found := slices.BinarySearch(inPartitions, p)
 		return !found
 	}
 	isWhole := s.of.Ranges[in].Prefix == "" && !slices.ContainsFunc(v.partitions, isOutside)
@@ -107,7 +107,9 @@ func (s *snapshot) ResidentKeys(in int, x *plan.Index, prefix []byte, summary fu
 }
 
 // ResidentKeys is like snapshot.ResidentKeys, and adds the prefix to the read set.
-func (g *Glance) ResidentKeys(in int, x *plan.Index, prefix []byte, summary func() Resident) (*ResidentKeys, error) {
+func (g *OptimisticRead) ResidentKeys(
+	in int, x *plan.Index, prefix []byte, summary func() Resident,
+) (*ResidentKeys, error) {
 	if !g.dependOnKeys(in, x, prefix) {
 		return nil, nil
 	}
@@ -115,19 +117,19 @@ func (g *Glance) ResidentKeys(in int, x *plan.Index, prefix []byte, summary func
 }
 
 // Resident implements Snapshot. It adds the key to the read set.
-func (g *Glance) Resident(in int, x *plan.Index, read *ResidentRead) error {
+func (g *OptimisticRead) Resident(in int, x *plan.Index, read *ResidentRead) error {
 	id := placement.IndexID(x.Number)
 	traits := x.Traits
 	if g.planned != nil { // x has the combined traits of all groups of a JointRead
 		traits = g.planned.find(id).traits
 	}
-	g.searched(in, indexSpan(id, read.Key, index.After(read.Key)), seenIndex{id, traits})
+	g.trackIndexScan(in, indexSpan(id, read.Key, index.After(read.Key)), scannedIndex{id, traits})
 	return g.snapshot.Resident(in, x, read)
 }
 
 // Resident implements Snapshot.
-func (j *Joint) Resident(in int, x *plan.Index, read *ResidentRead) error {
-	for _, g := range j.each {
+func (j *JointRead) Resident(in int, x *plan.Index, read *ResidentRead) error {
+	for _, g := range j.reads {
 		if err := g.Resident(in, x, read); err != nil {
 			return err
 		}

@@ -136,7 +136,7 @@ func (m *Machine) withRows(r *resident, data Revisable, rows []string, at hlc.Ti
 	data = data.Without(ids)
 	for i := 0; i < len(rows) && err == nil; i++ {
 		row := []byte(r.prefix[keyHeader-groupBytes:] + rows[i])
-		w := mvcc.Walk{Group: m.group, Index: r.index(), From: row, To: index.After(row), At: at}
+		w := mvcc.IndexScan{Group: m.group, Index: r.index(), From: row, To: index.After(row), At: at}
 		err = reader.Entries(&w, func(e mvcc.Entry) (bool, error) {
 			data.Add(&e)
 			return false, nil

@@ -34,7 +34,7 @@ func TestCatalogChangeCost(t *testing.T) {
 			apply(builds...)
 		}
 		for range 2 { // the second pass finds nothing left to do
-			if _, err := r.LearnIndexes(1, true); err != nil {
+			if _, err := r.UpdateStatistics(1, true); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -70,7 +70,7 @@ func TestLateIndexesAreFoundTogether(t *testing.T) {
 			indexes := []IndexDefinition{{ID: placement.IndexID(i), Spec: workIndexes[0]}}
 			apply(Command{SetIndexes: &SetIndexes{Collection: placement.CollectionID(i), At: 1, Indexes: indexes}})
 		}
-		if _, err := r.LearnIndexes(1, true); err != nil || len(r.stats.of) != step.known {
+		if _, err := r.UpdateStatistics(1, true); err != nil || len(r.stats.of) != step.known {
 			t.Errorf("%+v: %d indexes have statistics, %v", step, len(r.stats.of), err)
 		}
 	}

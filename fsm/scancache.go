@@ -24,8 +24,8 @@ import (
 // Invariant: an image has the documents of all partitions of the group at a timestamp that was closed in all of
 // them. So it stays true without any work in Apply, until a move, an erasure or an installed Raft snapshot.
 type scanCache struct {
-	memory *mvcc.ResidentMemory
-	life   atomic.Uint64 // counts the resets
+	memory     *mvcc.ResidentMemory
+	generation atomic.Uint64 // counts the resets
 
 	mu    sync.Mutex
 	reads map[placement.CollectionID]uint64       // guarded by mu; documents that came from the engine
@@ -37,7 +37,7 @@ type cachedImage struct {
 	latest atomic.Pointer[datedImage] // nil: it is being built
 	// deriving is held by the read that makes an image. Others read the engine meanwhile, which bounds the memory.
 	deriving sync.Mutex
-	share    mvcc.Residence
+	share    mvcc.Reservation
 }
 
 type datedImage struct {
@@ -120,7 +120,7 @@ func (c *scanCache) drop(of placement.CollectionID) {
 func (c *scanCache) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.life.Add(1)
+	c.generation.Add(1)
 	for _, e := range c.of {
 		c.memory.Release(&e.share)
 	}
@@ -128,7 +128,7 @@ func (c *scanCache) reset() {
 }
 
 func (s *snapshot) UseScanCache() (cached bool, err error) {
-	if s.visit == nil {
+	if s.readState == nil {
 		return false, errClosed
 	}
 	if s.large || s.at == 0 || len(s.of.Ranges) != 1 || len(s.of.Documents) > 0 || s.of.Ranges[0].Prefix != "" {
@@ -149,7 +149,7 @@ func (s *snapshot) UseScanCache() (cached bool, err error) {
 		s.image, err = s.imageFrom(e, scan, small)
 		s.reader.Keys = keys // a query's cost does not include the cache's
 	}
-	if s.imageLife != s.m.images.life.Load() { // some changes may have been removed meanwhile
+	if s.imageGeneration != s.m.images.generation.Load() { // some changes may have been removed meanwhile
 		s.image = nil
 	}
 	return s.image != nil, err
@@ -158,7 +158,7 @@ func (s *snapshot) UseScanCache() (cached bool, err error) {
 // imageFrom returns the image at the snapshot's timestamp, or nil.
 func (s *snapshot) imageFrom(e *cachedImage, scan *mvcc.Scan, small bool) (image *mvcc.Image, err error) {
 	cache, view := &s.m.images, s.m.view.Load()
-	if s.imageLife != cache.life.Load() {
+	if s.imageGeneration != cache.generation.Load() {
 		return nil, nil // the reader may be older than the entry
 	}
 	e.share.Touch()
@@ -201,7 +201,7 @@ func (s *snapshot) buildImage(e *cachedImage, scan *mvcc.Scan) (*mvcc.Image, err
 	b := mvcc.NewImageBuilder(nil)
 	fits := true
 	err = s.reader.LocatedDocuments(scan, func(x mvcc.LocatedID, row *mvcc.Row) bool {
-		s.pace()
+		s.throttle()
 		b.Set(x, row)
 		if b.Bytes() > reserved {
 			reserved = b.Bytes()
@@ -243,7 +243,7 @@ func (s *snapshot) deriveImage(old *datedImage, scan *mvcc.Scan, v *view) (*mvcc
 	slices.SortFunc(changed, func(a, b mvcc.LocatedID) int { return strings.Compare(a.ID, b.ID) })
 	b := mvcc.NewImageBuilder(old.Image)
 	for _, x := range changed {
-		s.pace()
+		s.throttle()
 		s.key = mvcc.AppendDocument(s.key[:0], s.m.group, x.Partition, scan.Collection, x.ID)
 		row, found, err := s.reader.AtTime(s.key, s.at)
 		if err != nil || b.Bytes() > 2*old.Bytes() {

@@ -72,7 +72,7 @@ func (m *Machine) PartitionSizes() map[placement.PartitionID]PartitionSize {
 // partitionSizeLocked leaves out the dropped collections that a history lease keeps.
 func (m *Machine) partitionSizeLocked(p placement.PartitionID) PartitionSize {
 	size := m.sums.sizes[p]
-	for c := range m.view.Load().kept {
+	for c := range m.view.Load().retained {
 		if !unique.IsEntries(c) {
 			kept := m.counts[countKey{p, c}]
 			size.Documents -= kept.docs

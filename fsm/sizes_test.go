@@ -14,7 +14,7 @@ func (r *replica) verifySums() {
 	var withHistory []placement.CollectionID
 	for _, c := range r.Stats().Collections {
 		want.rows += c.Rows
-		if _, kept := r.view.Load().kept[c.Collection]; !kept && !unique.IsEntries(c.Collection) {
+		if _, kept := r.view.Load().retained[c.Collection]; !kept && !unique.IsEntries(c.Collection) {
 			want.add(counts{docs: c.Documents, bytes: c.Bytes})
 		}
 		if c.Rows > c.Documents {

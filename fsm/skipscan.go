@@ -82,21 +82,21 @@ func (c *skipCache) reset() {
 type skipVisitor = func(IndexEntry) (skip int, more bool)
 
 func (s *snapshot) SkipEntries(in int, x *plan.Index, keys index.Range, fn skipVisitor) error {
-	if s.visit == nil {
+	if s.readState == nil {
 		return errClosed
 	}
-	places, err := s.lies(in)
+	inPartitions, err := s.rangePartitions(in)
 	if err != nil {
 		return err
 	}
 	visit := func(e IndexEntry) (skip int, more bool) {
-		if !s.sees(in, places, &e) {
+		if !s.inRange(in, inPartitions, &e) {
 			return 0, true
 		}
 		return fn(e)
 	}
 	id := placement.IndexID(x.Number)
-	if !s.glance {
+	if !s.optimistic {
 		return s.skipStored(in, id, keys, nil, visit)
 	}
 	span := indexSpan(id, keys.From, keys.To)
@@ -132,7 +132,7 @@ func (s *snapshot) skipCached(in int, x placement.IndexID, keys index.Range, ste
 			return nil
 		}
 		if skip != step.skip {
-			keys.From = index.After(PlaceOf(&step.IndexEntry))
+			keys.From = index.After(PositionOf(&step.IndexEntry))
 			return s.skipStored(in, x, keys, bytes.Clone(step.Key[:skip]), fn)
 		}
 	}
@@ -157,7 +157,7 @@ func (s *snapshot) skipStored(in int, x placement.IndexID, keys index.Range, unw
 		if more, err := c.Next(); !more {
 			return err
 		}
-		s.pace()
+		s.throttle()
 		if len(unwanted) > 0 && bytes.HasPrefix(c.Entry.Key, unwanted) {
 			passed++
 			if passed == stepsBeforeSeek {

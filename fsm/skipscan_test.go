@@ -28,7 +28,7 @@ func skipThrough(t *testing.T, s Snapshot, one string, most int) (entries []stri
 	if err != nil {
 		t.Fatal(err)
 	}
-	optimistic, ok := s.(*Glance)
+	optimistic, ok := s.(*OptimisticRead)
 	return entries, !ok || optimistic.reader != nil
 }
 
@@ -48,7 +48,7 @@ func TestSkipCache(t *testing.T) {
 		of := Footprint{Ranges: []Range{{Collection: 1, Partitions: partitions}}}
 		one, most := fmt.Sprint(rng.IntN(30)), 1+rng.IntN(30)
 		want, _ := skipThrough(t, h.Read(0, of), one, most)
-		got, readEngine := skipThrough(t, h.Glance(of), one, most)
+		got, readEngine := skipThrough(t, h.OptimisticRead(of), one, most)
 		if !slices.Equal(got, want) {
 			t.Fatalf("turn %d: got %q, want %q", turn, got, want)
 		}
@@ -64,7 +64,7 @@ func TestSkipCache(t *testing.T) {
 func TestSkipCacheForgetsErasedKeys(t *testing.T) {
 	h, _ := indexedGroups(t)
 	h.writeBody(0, api.OpPut, "secret", `{"n":2}`)
-	skipThrough(t, h.Glance(Footprint{Ranges: []Range{{Collection: 1}}}), "", 10)
+	skipThrough(t, h.OptimisticRead(Footprint{Ranges: []Range{{Collection: 1}}}), "", 10)
 	before := len(h.skips.scans)
 	h.writeBody(0, api.OpDelete, "secret", "")
 	h.erase(Erasure{Collection: 1, ID: "secret", Through: h.Clock(), Newest: EraseTombstone})

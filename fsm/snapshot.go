@@ -76,9 +76,9 @@ func (m *Machine) replace(i *Imported) error {
 		return fmt.Errorf("after installing a snapshot of %s: %w", m.group, err)
 	}
 	if mutant.On(mutant.RequestsLost) {
-		m.tail.answers, m.tail.count = nil, 0
-		clear(m.tail.table)
-		m.shown.answers = 0
+		m.metadata.results, m.metadata.count = nil, 0
+		clear(m.metadata.table)
+		m.published.results = 0
 	}
 	if m.Applied() != i.Applied {
 		return fmt.Errorf("the snapshot of %s says it is at %d, and is at %d: %w", m.group, i.Applied, m.Applied(), ErrDamaged)

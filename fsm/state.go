@@ -53,97 +53,97 @@ func decodeFields(what string, format byte, b []byte, fields ...*uint64) error {
 
 // meta is the scalar state, which every metadata row stores.
 type meta struct {
-	applied  uint64
-	term     uint64          // of the entry at applied
-	clock    hlc.Timestamp   // largest timestamp of an effect
-	ceiling  hlc.Timestamp   // no higher timestamp was assigned or closed
-	requests hlc.Timestamp   // the request horizon: older request IDs have expired
-	epoch    placement.Epoch // of the last Own or MoveActivate
-	digest   uint64          // of every entry up to applied
-	youngest uint64          // largest time of a request ID that was recorded
-	sealed   uint64          // index of the last checkpoint
-	before   uint64          // the applied index before the last entry
+	applied        uint64
+	term           uint64          // of the entry at applied
+	clock          hlc.Timestamp   // largest timestamp of an effect
+	ceiling        hlc.Timestamp   // no higher timestamp was assigned or closed
+	requests       hlc.Timestamp   // the request horizon: older request IDs have expired
+	epoch          placement.Epoch // of the last Own or MoveActivate
+	digest         uint64          // of every entry up to applied
+	newestRequest  uint64          // largest time of a request ID that was recorded
+	lastCheckpoint uint64          // index of the last checkpoint
+	before         uint64          // the applied index before the last entry
 }
 
 func (m *meta) append(dst []byte) []byte {
-	return appendFields(dst, tailFormat, m.applied, m.term, uint64(m.clock), uint64(m.ceiling), uint64(m.requests), uint64(m.epoch), m.digest, m.youngest, m.sealed, m.before)
+	return appendFields(dst, metadataFormat, m.applied, m.term, uint64(m.clock), uint64(m.ceiling), uint64(m.requests), uint64(m.epoch), m.digest, m.newestRequest, m.lastCheckpoint, m.before)
 }
 
 func (m *meta) decode(b []byte) error {
-	format := byte(tailFormat)
-	if len(b) > 0 && b[0] == releasedTail {
-		format = releasedTail
+	format := byte(metadataFormat)
+	if len(b) > 0 && b[0] == level1MetadataFormat {
+		format = level1MetadataFormat
 	}
-	return decodeFields("tail", format, b, &m.applied, &m.term, (*uint64)(&m.clock), (*uint64)(&m.ceiling), (*uint64)(&m.requests), (*uint64)(&m.epoch), &m.digest, &m.youngest, &m.sealed, &m.before)
+	return decodeFields("tail", format, b, &m.applied, &m.term, (*uint64)(&m.clock), (*uint64)(&m.ceiling), (*uint64)(&m.requests), (*uint64)(&m.epoch), &m.digest, &m.newestRequest, &m.lastCheckpoint, &m.before)
 }
 
 // view is the rarely changing state that every read and write consults. A published view is immutable: a command that
 // changes it works on a copy (applier.fork).
 type view struct {
-	since      map[placement.PartitionID]placement.Epoch // owned partitions
-	partitions []placement.PartitionID                   // the same, in order
-	newest     placement.Epoch                           // at or above all epochs in since
-	dropped    cow.Map[placement.CollectionID, struct{}]
-	kept       map[placement.CollectionID]hlc.Timestamp // dropped collections that a lease retains, and since when
-	horizons   cow.Map[placement.CollectionID, hlc.Timestamp]
-	level      placement.Level        // the cluster level in force
-	ordered    hlc.Timestamp          // the change log is complete after this; hlc.Max: there is none
-	leases     map[LeaseID]LeaseState // history leases
-	moments    []Moment               // oldest first; immutable
-	indexes    cow.Map[placement.CollectionID, *indexSet]
-	owners     cow.Map[placement.IndexID, placement.CollectionID] // the collection of each index
-	building   cow.Map[placement.CollectionID, struct{}]          // collections with an index that is not built
-	moves      map[placement.PartitionID]partitionMove
-	shifted    hlc.Timestamp // the group clock when a partition last arrived or left
+	since            map[placement.PartitionID]placement.Epoch // owned partitions
+	partitions       []placement.PartitionID                   // the same, in order
+	newest           placement.Epoch                           // at or above all epochs in since
+	dropped          cow.Map[placement.CollectionID, struct{}]
+	retained         map[placement.CollectionID]hlc.Timestamp // dropped but leased collections, and since when
+	horizons         cow.Map[placement.CollectionID, hlc.Timestamp]
+	level            placement.Level        // the cluster level in force
+	changeLogStart   hlc.Timestamp          // the change log is complete after this; hlc.Max: there is none
+	leases           map[LeaseID]LeaseState // history leases
+	timeMarkers      []TimeMarker           // oldest first; immutable
+	indexes          cow.Map[placement.CollectionID, *indexSet]
+	owners           cow.Map[placement.IndexID, placement.CollectionID] // the collection of each index
+	building         cow.Map[placement.CollectionID, struct{}]          // collections with an index that is not built
+	moves            map[placement.PartitionID]partitionMove
+	ownershipChanged hlc.Timestamp // the group clock when a partition last arrived or left
 	// arrivedAt is the log index at which each partition last arrived, if that was since the replica was opened.
 	// lastArrival is the highest of them. See Machine.CheckOwnedSince.
-	came     map[placement.PartitionID]uint64
-	cameLast uint64
+	arrivedAt   map[placement.PartitionID]uint64
+	lastArrival uint64
 }
 
 func newView() *view {
 	return &view{
-		since:   map[placement.PartitionID]placement.Epoch{},
-		kept:    map[placement.CollectionID]hlc.Timestamp{},
-		level:   placement.Level1,
-		ordered: hlc.Max,
-		leases:  map[LeaseID]LeaseState{},
-		moves:   map[placement.PartitionID]partitionMove{},
-		came:    map[placement.PartitionID]uint64{},
+		since:          map[placement.PartitionID]placement.Epoch{},
+		retained:       map[placement.CollectionID]hlc.Timestamp{},
+		level:          placement.Level1,
+		changeLogStart: hlc.Max,
+		leases:         map[LeaseID]LeaseState{},
+		moves:          map[placement.PartitionID]partitionMove{},
+		arrivedAt:      map[placement.PartitionID]uint64{},
 	}
 }
 
 func (v *view) clone() *view {
 	return &view{
-		since:      maps.Clone(v.since),
-		partitions: slices.Clone(v.partitions),
-		newest:     v.newest,
-		dropped:    v.dropped.Clone(),
-		kept:       maps.Clone(v.kept),
-		horizons:   v.horizons.Clone(),
-		level:      v.level,
-		ordered:    v.ordered,
-		leases:     maps.Clone(v.leases),
-		moments:    v.moments,
-		indexes:    v.indexes.Clone(),
-		owners:     v.owners.Clone(),
-		building:   v.building.Clone(),
-		moves:      maps.Clone(v.moves),
-		shifted:    v.shifted,
-		came:       maps.Clone(v.came),
-		cameLast:   v.cameLast,
+		since:            maps.Clone(v.since),
+		partitions:       slices.Clone(v.partitions),
+		newest:           v.newest,
+		dropped:          v.dropped.Clone(),
+		retained:         maps.Clone(v.retained),
+		horizons:         v.horizons.Clone(),
+		level:            v.level,
+		changeLogStart:   v.changeLogStart,
+		leases:           maps.Clone(v.leases),
+		timeMarkers:      v.timeMarkers,
+		indexes:          v.indexes.Clone(),
+		owners:           v.owners.Clone(),
+		building:         v.building.Clone(),
+		moves:            maps.Clone(v.moves),
+		ownershipChanged: v.ownershipChanged,
+		arrivedAt:        maps.Clone(v.arrivedAt),
+		lastArrival:      v.lastArrival,
 	}
 }
 
 // viewKinds are the kinds of rows that a view mirrors.
-var viewKinds = []mvcc.Kind{mvcc.KindOwned, mvcc.KindDropped, mvcc.KindHorizon, mvcc.KindLevel, mvcc.KindLease, mvcc.KindMoments, mvcc.KindIndexes, mvcc.KindMove}
+var viewKinds = []mvcc.Kind{mvcc.KindOwned, mvcc.KindDropped, mvcc.KindHorizon, mvcc.KindLevel, mvcc.KindLease, mvcc.KindTimeMarkers, mvcc.KindIndexes, mvcc.KindMove}
 
 // load adds a row of one of the viewKinds.
 func (v *view) load(kind mvcc.Kind, key, value []byte) (err error) {
 	var of uint32
 	switch kind {
 	case mvcc.KindLease:
-	case mvcc.KindLevel, mvcc.KindMoments:
+	case mvcc.KindLevel, mvcc.KindTimeMarkers:
 		err = mvcc.DecodeNumbered(key)
 	default:
 		err = mvcc.DecodeNumbered(key, &of)
@@ -168,8 +168,8 @@ func (v *view) load(kind mvcc.Kind, key, value []byte) (err error) {
 		var l LeaseState
 		err = l.decode(key, value)
 		v.leases[l.ID] = l
-	case mvcc.KindMoments:
-		v.moments, err = decodeMoments(value)
+	case mvcc.KindTimeMarkers:
+		v.timeMarkers, err = decodeTimeMarkers(value)
 	case mvcc.KindIndexes:
 		var set *indexSet
 		set, err = decodeIndexSet(value)
@@ -184,8 +184,9 @@ func (v *view) load(kind mvcc.Kind, key, value []byte) (err error) {
 
 // equal compares the parts of two views that are stored in rows.
 func (v *view) equal(o *view) bool {
-	return v.level == o.level && v.ordered == o.ordered && (v.level < placement.Level3 || v.shifted == o.shifted) && slices.Equal(v.moments, o.moments) && maps.Equal(v.since, o.since) &&
-		sameEntries(v.dropped, o.dropped) && maps.Equal(v.kept, o.kept) && sameEntries(v.horizons, o.horizons) &&
+	return v.level == o.level && v.changeLogStart == o.changeLogStart && (v.level < placement.Level3 || v.ownershipChanged == o.ownershipChanged) && slices.Equal(v.timeMarkers, o.timeMarkers) && maps.Equal(v.since, o.since) &&
+		sameEntries(v.dropped, o.dropped) && maps.Equal(v.retained, o.retained) &&
+		sameEntries(v.horizons, o.horizons) &&
 		maps.Equal(v.leases, o.leases) && maps.Equal(v.moves, o.moves) && sameIndexes(v.indexes, o.indexes)
 }
 
@@ -202,7 +203,7 @@ func (v *view) decodeLevel(row []byte, level *uint64) error {
 	if len(row) == 1+8 {
 		return decodeSmall("cluster level", row, level)
 	}
-	return decodeSmall("cluster level", row, level, (*uint64)(&v.ordered))
+	return decodeSmall("cluster level", row, level, (*uint64)(&v.changeLogStart))
 }
 
 // decodeDropped reads the row of a dropped collection:
@@ -215,7 +216,7 @@ func (v *view) decodeDropped(c placement.CollectionID, row []byte) error {
 	}
 	var at uint64
 	err := decodeSmall("dropped", row, &at)
-	v.kept[c] = hlc.Timestamp(at)
+	v.retained[c] = hlc.Timestamp(at)
 	return err
 }
 
@@ -231,8 +232,8 @@ func (v *view) own(p placement.PartitionID, epoch placement.Epoch) bool {
 }
 
 // noteArrival records that a partition has arrived at a log index.
-func (v *view) comes(p placement.PartitionID, entry uint64) {
-	v.came[p], v.cameLast = entry, entry
+func (v *view) noteArrival(p placement.PartitionID, entry uint64) {
+	v.arrivedAt[p], v.lastArrival = entry, entry
 }
 
 // isDropped reports whether a collection was dropped. For a collection of unique index entries, it reports that of
@@ -252,7 +253,7 @@ func (v *view) check(p placement.PartitionID, epoch placement.Epoch) bool {
 }
 
 // notOwnedDetail describes why check has failed.
-func (v *view) why(g placement.GroupID, p placement.PartitionID, epoch placement.Epoch) string {
+func (v *view) notOwnedDetail(g placement.GroupID, p placement.PartitionID, epoch placement.Epoch) string {
 	if since, ok := v.since[p]; ok {
 		return fmt.Sprintf("%s owns partition %d since epoch %d, the request was routed at %d", g, p, since, epoch)
 	}
@@ -311,27 +312,27 @@ func (c *counts) decode(b []byte) error {
 // Only a rejection has the code and the detail, and version is then that of the error. The optional document takes
 // the remaining bytes.
 const (
-	answerCreated   = 1 << 0
-	answerHasDoc    = 1 << 1
-	answerRefused   = 1 << 2
-	answerFlags     = answerCreated | answerHasDoc | answerRefused
-	maxAnswerDetail = 255
+	resultCreated   = 1 << 0
+	resultHasDoc    = 1 << 1
+	resultRejected  = 1 << 2
+	resultFlags     = resultCreated | resultHasDoc | resultRejected
+	maxResultDetail = 255
 )
 
 // TruncateDetail truncates the detail of a rejection to what is stored, so that a retry gets the same text.
-func KeptDetail(detail string) string {
-	if len(detail) <= maxAnswerDetail {
+func TruncateDetail(detail string) string {
+	if len(detail) <= maxResultDetail {
 		return detail
 	}
-	return strings.ToValidUTF8(detail[:maxAnswerDetail], "")
+	return strings.ToValidUTF8(detail[:maxResultDetail], "")
 }
 
 // resultLen returns the number of bytes that appendResult appends.
-func answerLen(r *Result, keepDoc bool) int {
+func resultLen(r *Result, keepDoc bool) int {
 	n, version := 1+1+8+8, r.Wire.Version
 	if r.Wire.Error != nil {
 		version = r.Wire.Error.Version
-		n += 2 + 1 + min(len(r.Detail), maxAnswerDetail)
+		n += 2 + 1 + min(len(r.Detail), maxResultDetail)
 	}
 	for ; version >= 0x80; version >>= 7 {
 		n++
@@ -344,18 +345,18 @@ func answerLen(r *Result, keepDoc bool) int {
 
 // appendResult encodes what a retry needs to get the same result. keepDoc includes the document, for a retry that
 // does not carry it.
-func appendAnswer(dst []byte, r *Result, keepDoc bool) []byte {
+func appendResult(dst []byte, r *Result, keepDoc bool) []byte {
 	var flags byte
 	version := r.Wire.Version
 	if r.Wire.Created {
-		flags |= answerCreated
+		flags |= resultCreated
 	}
 	keepDoc = keepDoc && r.Wire.Doc != nil
 	if keepDoc {
-		flags |= answerHasDoc
+		flags |= resultHasDoc
 	}
 	if r.Wire.Error != nil {
-		flags |= answerRefused
+		flags |= resultRejected
 		version = r.Wire.Error.Version
 	}
 	dst = append(dst, flags)
@@ -363,7 +364,7 @@ func appendAnswer(dst []byte, r *Result, keepDoc bool) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, r.Wire.Time)
 	dst = binary.BigEndian.AppendUint64(dst, r.Wire.CreatedAt)
 	if r.Wire.Error != nil {
-		detail := r.Detail[:min(len(r.Detail), maxAnswerDetail)]
+		detail := r.Detail[:min(len(r.Detail), maxResultDetail)]
 		dst = binary.BigEndian.AppendUint16(dst, uint16(r.Wire.Error.Code))
 		dst = append(dst, byte(len(detail)))
 		dst = append(dst, detail...)
@@ -375,21 +376,21 @@ func appendAnswer(dst []byte, r *Result, keepDoc bool) []byte {
 }
 
 // decodeResult decodes a stored result, marked as a duplicate. It copies the document out of b.
-func decodeAnswer(b []byte, r *Result) error {
-	if len(b) > 0 && b[0]&^answerFlags != 0 {
+func decodeResult(b []byte, r *Result) error {
+	if len(b) > 0 && b[0]&^resultFlags != 0 {
 		return fmt.Errorf("fsm: answer with flags %#x: %w", b[0], ErrNewer)
 	}
 	in := field.Reader{B: b}
 	flags, version := in.U8(), in.Uvarint()
-	*r = Result{Wire: api.WriteResult{Time: in.U64(), CreatedAt: in.U64(), Created: flags&answerCreated != 0, Duplicate: true}}
-	if flags&answerRefused == 0 {
+	*r = Result{Wire: api.WriteResult{Time: in.U64(), CreatedAt: in.U64(), Created: flags&resultCreated != 0, Duplicate: true}}
+	if flags&resultRejected == 0 {
 		r.Wire.Version = version
 	} else {
 		code := api.Code(in.U8())<<8 | api.Code(in.U8())
 		r.Wire.Error = &api.Error{Code: code, Version: version}
 		r.Detail = string(in.Take(int(in.U8())))
 	}
-	if flags&answerHasDoc != 0 {
+	if flags&resultHasDoc != 0 {
 		r.Wire.Doc = append([]byte{}, in.B...)
 		in.B = nil
 	}
@@ -401,13 +402,13 @@ func decodeAnswer(b []byte, r *Result) error {
 
 // memory is the in-memory state of a Machine, as loaded from the rows.
 type memory struct {
-	meta   meta
-	audit  auditState
-	view   *view
-	counts map[countKey]counts
-	gone   map[countKey]uint64
-	tail   tail
-	txns   lockTable
+	meta              meta
+	audit             auditState
+	view              *view
+	counts            map[countKey]counts
+	collectedVersions map[countKey]uint64
+	metadata          entryMetadata
+	txns              lockTable
 }
 
 // loadMemory reads a group's in-memory state from its rows.
@@ -417,8 +418,8 @@ func loadMemory(e *mvcc.Engine, g placement.GroupID) (mem *memory, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	mem = &memory{view: newView(), counts: map[countKey]counts{}, gone: map[countKey]uint64{}}
-	now, floor, rows, err := readTail(r, g)
+	mem = &memory{view: newView(), counts: map[countKey]counts{}, collectedVersions: map[countKey]uint64{}}
+	now, floor, rows, err := readMetadata(r, g)
 	if err != nil {
 		return nil, err
 	}
@@ -443,9 +444,9 @@ func loadMemory(e *mvcc.Engine, g placement.GroupID) (mem *memory, err error) {
 		mem.counts[countKey{placement.PartitionID(n), placement.CollectionID(m)}] = c
 		return err
 	})
-	each(mvcc.KindGone, func(key, value []byte) error {
+	each(mvcc.KindCollectedVersion, func(key, value []byte) error {
 		err := errors.Join(mvcc.DecodeNumbered(key, &n, &m), decodeSmall("collected versions", value, &v))
-		mem.gone[countKey{placement.PartitionID(n), placement.CollectionID(m)}] = v
+		mem.collectedVersions[countKey{placement.PartitionID(n), placement.CollectionID(m)}] = v
 		return err
 	})
 	each(mvcc.KindAuditState, func(key, value []byte) error {
@@ -453,12 +454,12 @@ func loadMemory(e *mvcc.Engine, g placement.GroupID) (mem *memory, err error) {
 	})
 	// Ignore the rows of partitions that are arriving or leaving.
 	maps.DeleteFunc(mem.counts, func(k countKey, _ counts) bool { _, owned := mem.view.since[k.partition]; return !owned })
-	maps.DeleteFunc(mem.gone, func(k countKey, _ uint64) bool { _, owned := mem.view.since[k.partition]; return !owned })
+	maps.DeleteFunc(mem.collectedVersions, func(k countKey, _ uint64) bool { _, owned := mem.view.since[k.partition]; return !owned })
 	if err == nil {
 		mem.txns, err = loadTxns(r, g, mem.view.partitions)
 	}
 	if err == nil {
-		err = mem.tail.load(floor, rows, mem.counts, &mem.txns)
+		err = mem.metadata.load(floor, rows, mem.counts, &mem.txns)
 	}
 	if err != nil {
 		return nil, err

@@ -22,12 +22,12 @@ const (
 	// maxInlineStatsDocs is the largest number of documents in a group for which a query computes the statistics
 	// itself, which takes about a millisecond. For a larger collection, a query scans one slice while the statistics
 	// are missing or overdue, because a follower has no maintenance loop that would.
-	learnAtOnce = 2000
+	maxInlineStatsDocs = 2000
 	// statsMaxAge is how long statistics stay valid under writes, unless the number of documents changes by a fifth.
-	learnAgain = 10 * time.Minute
+	statsMaxAge = 10 * time.Minute
 	// overdueFactor multiplies both of these limits. Statistics that exceed the result are overdue: no leader's
 	// maintenance loop is refreshing them.
-	overdue = 3
+	overdueFactor = 3
 )
 
 // statistics holds the statistics of a replica's indexes.
@@ -41,7 +41,7 @@ type statistics struct {
 	unseen  placement.IndexID              // guarded by mu; missing has noted no index from this one on
 
 	// scanMu is held by the goroutine that scans an index.
-	passing sync.Mutex
+	scanMu sync.Mutex
 }
 
 type indexStats struct {
@@ -52,15 +52,15 @@ type indexStats struct {
 	wanted bool
 
 	// The state of a scan in progress; nil: there is none. Guarded by scanMu.
-	counter *plan.Counter
+	counter *plan.StatsBuilder
 	from    []byte
 }
 
 // isStale reports whether the statistics are missing, or exceed the limit of their age or of the change in the number
 // of documents. Both limits are multiplied by times.
-func (s *indexStats) old(docs uint64, now hlc.Timestamp, times uint64) bool {
+func (s *indexStats) isStale(docs uint64, now hlc.Timestamp, times uint64) bool {
 	less, more := min(docs, s.docs), max(docs, s.docs)
-	return s.now == nil || more-less > times*(less/5+10) || now.Time().Sub(s.at.Time()) > time.Duration(times)*learnAgain
+	return s.now == nil || more-less > times*(less/5+10) || now.Time().Sub(s.at.Time()) > time.Duration(times)*statsMaxAge
 }
 
 // indexLocked returns the state of an index, which it creates if necessary.
@@ -76,7 +76,7 @@ func (s *statistics) indexLocked(id placement.IndexID) *indexStats {
 
 // attachStatistics sets the statistics of a collection's indexes, and marks the missing and stale ones as wanted. It
 // may scan a slice itself; see maxInlineStatsDocs.
-func (m *Machine) know(indexes []plan.Index, docs uint64) error {
+func (m *Machine) attachStatistics(indexes []plan.Index, docs uint64) error {
 	s := &m.stats
 	missing, alone := false, false
 	take := func() {
@@ -89,18 +89,18 @@ func (m *Machine) know(indexes []plan.Index, docs uint64) error {
 			}
 			id := placement.IndexID(indexes[i].Number)
 			one := s.indexLocked(id)
-			if one.wanted = one.old(docs, m.Clock(), 1); one.wanted {
+			if one.wanted = one.isStale(docs, m.Clock(), 1); one.wanted {
 				s.pending[id] = struct{}{}
 			}
-			missing, alone = missing || one.wanted, alone || one.old(docs, m.Clock(), overdue)
+			missing, alone = missing || one.wanted, alone || one.isStale(docs, m.Clock(), overdueFactor)
 			indexes[i].Stats = one.now
 		}
 	}
 	take()
-	if !alone && (!missing || docs > learnAtOnce) {
+	if !alone && (!missing || docs > maxInlineStatsDocs) {
 		return nil
 	}
-	if _, err := m.LearnIndexes(2*learnAtOnce, false); err != nil {
+	if _, err := m.UpdateStatistics(2*maxInlineStatsDocs, false); err != nil {
 		return err
 	}
 	take()
@@ -110,14 +110,14 @@ func (m *Machine) know(indexes []plan.Index, docs uint64) error {
 // UpdateStatistics continues computing the missing and wanted statistics. It returns the number of entries that it
 // has read, which is 0 if there is nothing to do. It stops after about most entries. Without wait, it returns at once
 // if another goroutine is scanning.
-func (m *Machine) LearnIndexes(most int, wait bool) (read int, err error) {
+func (m *Machine) UpdateStatistics(most int, wait bool) (read int, err error) {
 	s := &m.stats
 	if wait {
-		s.passing.Lock()
-	} else if !s.passing.TryLock() {
+		s.scanMu.Lock()
+	} else if !s.scanMu.TryLock() {
 		return 0, nil
 	}
-	defer s.passing.Unlock()
+	defer s.scanMu.Unlock()
 	v := m.view.Load()
 	todo := s.missing(v)
 	for _, id := range todo {
@@ -125,7 +125,7 @@ func (m *Machine) LearnIndexes(most int, wait bool) (read int, err error) {
 			break
 		}
 		c, x := v.indexed(id)
-		n, err := m.learn(c, x, most-read)
+		n, err := m.scanStatistics(c, x, most-read)
 		if read += n; err != nil {
 			return read, err
 		}
@@ -173,13 +173,13 @@ func (s *statistics) missing(v *view) (todo []placement.IndexID) {
 }
 
 // scanStatistics continues the scan of one index.
-func (m *Machine) learn(c placement.CollectionID, x *groupIndex, most int) (read int, err error) {
+func (m *Machine) scanStatistics(c placement.CollectionID, x *groupIndex, most int) (read int, err error) {
 	s := &m.stats
 	s.mu.Lock()
 	one := s.of[x.id]
 	s.mu.Unlock()
 	if one.counter == nil {
-		one.counter, one.from = plan.NewCounter(x.Index), index.All.From
+		one.counter, one.from = plan.NewStatsBuilder(x.Index), index.All.From
 	}
 	gaps := gapReader{m: m, view: m.view.Load(), since: m.Applied()}
 	reader, err := m.reader()
@@ -193,11 +193,11 @@ func (m *Machine) learn(c placement.CollectionID, x *groupIndex, most int) (read
 	}()
 	reader.Gaps = &gaps
 	full := false
-	w := mvcc.Walk{Group: m.group, Index: x.id, From: one.from, To: index.All.To}
+	w := mvcc.IndexScan{Group: m.group, Index: x.id, From: one.from, To: index.All.To}
 	err = reader.Entries(&w, func(e mvcc.Entry) (bool, error) {
 		if read++; read > 1 && read > most {
 			full = true
-			one.from = PlaceOf(&e)
+			one.from = PositionOf(&e)
 			return false, nil
 		}
 		one.counter.Add(e.Key)
@@ -214,7 +214,7 @@ func (m *Machine) learn(c placement.CollectionID, x *groupIndex, most int) (read
 	one.now, one.docs, one.at, one.wanted = one.counter.Stats(), docs, m.Clock(), false
 	s.mu.Unlock()
 	one.counter = nil
-	s.plans.Forget()
+	s.plans.Invalidate()
 	return read, nil
 }
 

@@ -65,7 +65,7 @@ func TestStatistics(t *testing.T) {
 	rows := r.rows()
 	slices := 0
 	for {
-		read, err := r.LearnIndexes(70, true)
+		read, err := r.UpdateStatistics(70, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -97,11 +97,11 @@ func TestStatistics(t *testing.T) {
 		t.Errorf("after a start: %d entries with %d values", e, d)
 	}
 	// On a replica that does not lead only queries make statistics.
-	put(500, 3*learnAtOnce)
+	put(500, 3*maxInlineStatsDocs)
 	for range 3 {
 		known()
 	}
-	if e, _, _ := known(); e != 3*learnAtOnce {
+	if e, _, _ := known(); e != 3*maxInlineStatsDocs {
 		t.Errorf("of a collection that has become large: statistics of %d entries", e)
 	}
 }

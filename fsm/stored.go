@@ -39,7 +39,7 @@ type StoredPage struct {
 // storedPageBytes ends a page.
 const storedPageBytes = 1 << 20
 
-var resultKinds = []mvcc.Kind{mvcc.KindRequest, mvcc.KindAnswers}
+var resultRowKinds = []mvcc.Kind{mvcc.KindRequest, mvcc.KindResults}
 
 // Stored reads the next page of a query.
 func (m *Machine) Stored(q *StoredQuery) (page *StoredPage, err error) {
@@ -54,14 +54,14 @@ func (m *Machine) Stored(q *StoredQuery) (page *StoredPage, err error) {
 	}
 	collections := slices.Clone(q.Collections)
 	if q.Purged {
-		collections = slices.AppendSeq(collections, maps.Keys(m.view.Load().kept))
+		collections = slices.AppendSeq(collections, maps.Keys(m.view.Load().retained))
 	}
 	slices.Sort(collections)
 	var prefixes [][]byte
 	for _, c := range slices.Compact(collections) {
 		prefixes = append(prefixes, mvcc.AppendCollection(nil, m.group, q.Partition, c))
 	}
-	for _, kind := range resultKinds {
+	for _, kind := range resultRowKinds {
 		if q.Results {
 			prefixes = append(prefixes, mvcc.AppendNumbered(nil, m.group, kind, uint32(q.Partition)))
 		}
@@ -90,7 +90,7 @@ func (m *Machine) Stored(q *StoredQuery) (page *StoredPage, err error) {
 			return nil, err
 		}
 	}
-	return page, m.Here(applied, q.Partition)
+	return page, m.CheckOwnedSince(applied, q.Partition)
 }
 
 func (page *StoredPage) add(p placement.PartitionID, key, value []byte) error {
@@ -102,10 +102,10 @@ func (page *StoredPage) add(p placement.PartitionID, key, value []byte) error {
 		}
 		return errors.Join(keyErr, err)
 	}
-	return eachResult(p, key, value, func(k requestKey, answer []byte) (err error) {
+	return eachResult(p, key, value, func(k requestKey, result []byte) (err error) {
 		var r Result
-		if subjectOf(answer) == ofRequest {
-			err = decodeAnswer(answer, &r)
+		if resultKindOf(result) == ofRequest {
+			err = decodeResult(result, &r)
 		}
 		if body := append(r.Wire.Doc, r.Detail...); len(body) > 0 {
 			page.Items = append(page.Items, Stored{0, string(k[4:]), hlc.Timestamp(r.Wire.Time), body})
@@ -116,12 +116,12 @@ func (page *StoredPage) add(p placement.PartitionID, key, value []byte) error {
 
 // eachResult visits the results in a row of one of the resultRowKinds.
 func eachResult(p placement.PartitionID, key, row []byte, fn func(requestKey, []byte) error) error {
-	if mvcc.Kind(key[groupBytes]) == mvcc.KindAnswers {
-		return eachAnswer(p, row, fn)
+	if mvcc.Kind(key[groupBytes]) == mvcc.KindResults {
+		return eachResultInRow(p, row, fn)
 	}
-	answer, err := aloneAnswer(row)
+	result, err := largeResult(row)
 	if err != nil {
 		return err
 	}
-	return fn(requestKey(key[groupBytes+1:]), answer)
+	return fn(requestKey(key[groupBytes+1:]), result)
 }

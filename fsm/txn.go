@@ -59,7 +59,7 @@ type Txn struct {
 	Prepare *Prepare
 	Decide  *Decide
 	Resolve *Resolve
-	Settle  *Settle
+	Push    *PushTxn
 	Commit  *Commit
 	Forget  *Forget
 	Confirm *Confirm
@@ -77,10 +77,10 @@ type Txn struct {
 type Prepare struct {
 	Participants []placement.PartitionID
 
-	Home     placement.PartitionID
-	Deadline hlc.Timestamp
-	Born     hlc.Timestamp
-	Part     txn.Part
+	CoordinatorPartition placement.PartitionID
+	Deadline             hlc.Timestamp
+	FirstAttempt         hlc.Timestamp
+	Part                 txn.Part
 }
 
 // Decide commits a transaction at the coordinator partition, if that partition's own part is valid. All participants
@@ -101,7 +101,7 @@ type Resolve struct {
 // PushTxn returns the status of a transaction at its coordinator partition. If the transaction is neither decided nor
 // staged, Abort aborts it. Without Abort, the clock is raised to Raise, so that it can commit only above that
 // timestamp.
-type Settle struct {
+type PushTxn struct {
 	Abort bool
 	Raise hlc.Timestamp
 }
@@ -167,9 +167,9 @@ func MessageTxn(id txn.ID, m txn.Message) *Txn {
 	x := &Txn{ID: id, Partition: m.To}
 	switch m.Step {
 	case txn.AbortIfUndecided:
-		x.Settle = &Settle{Abort: true}
-	case txn.Ask:
-		x.Settle = &Settle{Raise: m.At}
+		x.Push = &PushTxn{Abort: true}
+	case txn.PushTimestamp:
+		x.Push = &PushTxn{Raise: m.At}
 	case txn.Confirm:
 		x.Confirm = &Confirm{At: m.At}
 	case txn.Reject:
@@ -206,8 +206,8 @@ func (t *Txn) kind() commandKind {
 		return kindDecide
 	case t.Resolve != nil:
 		return kindResolve
-	case t.Settle != nil:
-		return kindSettle
+	case t.Push != nil:
+		return kindPushTxn
 	case t.Commit != nil && t.Request != nil:
 		return kindCommitWrite
 	case t.Commit != nil:
@@ -219,7 +219,7 @@ func (t *Txn) kind() commandKind {
 
 func (t *Txn) check() error {
 	set := 0
-	for _, s := range [...]bool{t.Prepare != nil, t.Decide != nil, t.Resolve != nil, t.Settle != nil, t.Commit != nil, t.Forget != nil, t.Confirm != nil, t.Reject != nil, t.Poll != nil} {
+	for _, s := range [...]bool{t.Prepare != nil, t.Decide != nil, t.Resolve != nil, t.Push != nil, t.Commit != nil, t.Forget != nil, t.Confirm != nil, t.Reject != nil, t.Poll != nil} {
 		if s {
 			set++
 		}
@@ -229,8 +229,8 @@ func (t *Txn) check() error {
 		return fmt.Errorf("a transaction's command says %d things instead of one", set)
 	case t.Commit != nil && (len(t.Commit.Parts) == 0 || len(t.Commit.Parts) > txn.MaxParticipants):
 		return fmt.Errorf("a transaction of %d partitions", len(t.Commit.Parts))
-	case t.Prepare != nil && len(t.Prepare.Participants) > 0 && t.Prepare.Home != t.Partition:
-		return fmt.Errorf("partition %d is asked to stage a transaction whose home is partition %d", t.Partition, t.Prepare.Home)
+	case t.Prepare != nil && len(t.Prepare.Participants) > 0 && t.Prepare.CoordinatorPartition != t.Partition:
+		return fmt.Errorf("partition %d is asked to stage a transaction whose home is partition %d", t.Partition, t.Prepare.CoordinatorPartition)
 	case t.Prepare != nil && len(t.Prepare.Participants) > txn.MaxParticipants:
 		return fmt.Errorf("a transaction of %d participants", len(t.Prepare.Participants))
 	case t.Decide != nil && len(t.Decide.Participants) > txn.MaxParticipants:
@@ -277,9 +277,9 @@ func (t *Txn) append(dst []byte) []byte {
 		if len(p.Participants) > 0 {
 			dst = txn.AppendPartitions(dst, p.Participants)
 		}
-		dst = binary.AppendUvarint(dst, uint64(p.Home))
+		dst = binary.AppendUvarint(dst, uint64(p.CoordinatorPartition))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(p.Deadline))
-		dst = binary.BigEndian.AppendUint64(dst, uint64(p.Born))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(p.FirstAttempt))
 		dst = txn.AppendPart(dst, &p.Part)
 	case t.Decide != nil:
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Decide.MaxP))
@@ -291,9 +291,9 @@ func (t *Txn) append(dst []byte) []byte {
 	case t.Resolve != nil:
 		dst = append(dst, bit(t.Resolve.Commit))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Resolve.At))
-	case t.Settle != nil:
-		dst = append(dst, bit(t.Settle.Abort))
-		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Settle.Raise))
+	case t.Push != nil:
+		dst = append(dst, bit(t.Push.Abort))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Push.Raise))
 	case t.Confirm != nil:
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Confirm.At))
 	case t.Poll != nil:
@@ -313,7 +313,7 @@ func bit(v bool) byte {
 }
 
 // txnBuffer holds a decoded Txn and its most frequent steps, to save allocations.
-type txnRoom struct {
+type txnBuffer struct {
 	txn     Txn
 	prepare Prepare
 	confirm Confirm
@@ -324,11 +324,11 @@ type txnRoom struct {
 func (d *entryDecoder) txn(kind commandKind) *Txn {
 	r := &d.Reader
 	if len(d.txns) == cap(d.txns) {
-		d.txns = make([]txnRoom, 0, cap(d.commands)) // earlier commands keep the old array
+		d.txns = make([]txnBuffer, 0, cap(d.commands)) // earlier commands keep the old array
 	}
 	d.txns = d.txns[:len(d.txns)+1]
-	room := &d.txns[len(d.txns)-1]
-	t := &room.txn
+	buf := &d.txns[len(d.txns)-1]
+	t := &buf.txn
 	t.ID, t.Partition, t.Epoch = r.ID(), placement.PartitionID(r.Uvarint32()), placement.Epoch(r.Uvarint())
 	truth := func() bool {
 		v := r.U8()
@@ -339,16 +339,17 @@ func (d *entryDecoder) txn(kind commandKind) *Txn {
 	}
 	switch kind {
 	case kindPrepare, kindStage:
-		t.Prepare = &room.prepare
+		t.Prepare = &buf.prepare
 		if kind == kindStage {
 			if t.Prepare.Participants = r.Partitions(); len(t.Prepare.Participants) == 0 {
 				r.Fail(errors.New("staged without participants"))
 			}
 		}
 		p := t.Prepare
-		p.Home, p.Deadline, p.Born, p.Part = placement.PartitionID(r.Uvarint32()), r.Time(), r.Time(), r.Part()
+		p.CoordinatorPartition = placement.PartitionID(r.Uvarint32())
+		p.Deadline, p.FirstAttempt, p.Part = r.Time(), r.Time(), r.Part()
 	case kindConfirm:
-		t.Confirm = &room.confirm
+		t.Confirm = &buf.confirm
 		t.Confirm.At = r.Time()
 	case kindReject:
 		t.Reject = &Reject{}
@@ -362,10 +363,10 @@ func (d *entryDecoder) txn(kind commandKind) *Txn {
 	case kindDecideBulk:
 		t.Decide = &Decide{MaxP: r.Time(), Participants: r.Partitions(), Bulk: readBulk(r)}
 	case kindResolve:
-		t.Resolve = &room.resolve
+		t.Resolve = &buf.resolve
 		t.Resolve.Commit, t.Resolve.At = truth(), r.Time()
-	case kindSettle:
-		t.Settle = &Settle{Abort: truth(), Raise: r.Time()}
+	case kindPushTxn:
+		t.Push = &PushTxn{Abort: truth(), Raise: r.Time()}
 	case kindCommit, kindCommitWrite:
 		if kind == kindCommitWrite {
 			t.Request = readRequest(r)
@@ -389,75 +390,75 @@ type txnRow struct {
 // txn runs one step of a transaction, and adds its response to the digest.
 func (a *applier) txn(c *Command, r *Result) error {
 	t := c.Txn
-	refused := func(code api.Code, detail string) error {
+	rejected := func(code api.Code, detail string) error {
 		r.Wire.Error, r.Detail = &api.Error{Code: code, Epoch: uint64(a.meta.epoch)}, detail
-		a.fold(opAnswer, nil, uint64(code))
+		a.fold(opResult, nil, uint64(code))
 		return nil
 	}
 	if !a.view.check(t.Partition, t.Epoch) {
-		return refused(api.CodeStaleEpoch, a.view.why(a.m.group, t.Partition, t.Epoch))
+		return rejected(api.CodeStaleEpoch, a.view.notOwnedDetail(a.m.group, t.Partition, t.Epoch))
 	}
 	if t.Commit != nil {
 		for i := range t.Commit.Parts {
 			if p := t.Commit.Parts[i].Partition; !a.view.check(p, t.Epoch) {
-				return refused(api.CodeStaleEpoch, a.view.why(a.m.group, p, t.Epoch))
+				return rejected(api.CodeStaleEpoch, a.view.notOwnedDetail(a.m.group, p, t.Epoch))
 			}
 		}
 	}
 	if a.view.awaitsMap(t) {
-		return refused(api.CodeStaleEpoch, "the collection "+movedDetail)
+		return rejected(api.CodeStaleEpoch, "the collection "+movedDetail)
 	}
-	if (t.Prepare != nil || t.Decide != nil || t.Commit != nil) && a.crowded() {
-		return refused(api.CodeUnavailable, crowdedDetail)
+	if (t.Prepare != nil || t.Decide != nil || t.Commit != nil) && a.overBudget() {
+		return rejected(api.CodeUnavailable, overBudgetDetail)
 	}
-	a.madeBefore = a.made
-	var answer txn.Answer
+	a.derivedBefore = a.derivedBytes
+	var response txn.Response
 	var err error
 	switch {
 	case t.Prepare != nil:
-		if a.m.held.prepared[txnKey{t.Partition, t.ID}] == nil && (len(a.m.held.prepared) >= maxPrepared || a.m.held.bytes >= maxPreparedBytes) {
-			return refused(api.CodeOverloaded, "too many transactions wait for their decision")
+		if a.m.txns.prepared[txnKey{t.Partition, t.ID}] == nil && (len(a.m.txns.prepared) >= maxPrepared || a.m.txns.bytes >= maxPreparedBytes) {
+			return rejected(api.CodeOverloaded, "too many transactions wait for their decision")
 		}
-		answer, err = a.prepare(a.reserve(c.Time, t), t)
+		response, err = a.prepare(a.reserve(c.Time, t), t)
 	case t.Decide != nil:
-		answer, err = a.decideTxn(a.reserve(c.Time, t), t)
+		response, err = a.decideTxn(a.reserve(c.Time, t), t)
 	case t.Resolve != nil:
 		if _, staged := a.staged(txnKey{t.Partition, t.ID}); staged {
-			return refused(api.CodeBadRequest, "it is staged here, and home decides")
+			return rejected(api.CodeBadRequest, "it is staged here, and home decides")
 		}
-		if h := a.m.held.prepared[txnKey{t.Partition, t.ID}]; h != nil && t.Resolve.Commit && t.Resolve.At < h.rec.At {
-			return refused(api.CodeBadRequest, "a commit timestamp below the prepare timestamp")
+		if h := a.m.txns.prepared[txnKey{t.Partition, t.ID}]; h != nil && t.Resolve.Commit && t.Resolve.At < h.rec.At {
+			return rejected(api.CodeBadRequest, "a commit timestamp below the prepare timestamp")
 		}
-		answer, err = a.resolve(t)
-	case t.Settle != nil:
-		answer, err = a.settle(t)
+		response, err = a.resolve(t)
+	case t.Push != nil:
+		response, err = a.pushTxn(t)
 	case t.Commit != nil:
-		answer, err = a.commitTxn(a.reserve(c.Time, t), t)
+		response, err = a.commitTxn(a.reserve(c.Time, t), t)
 	case t.Forget != nil:
-		answer, err = a.forget(t)
+		response, err = a.forget(t)
 	case t.Confirm != nil:
-		if h := a.m.held.prepared[txnKey{t.Partition, t.ID}]; h != nil && (len(h.rec.Participants) == 0 || t.Confirm.At < h.rec.At) {
-			return refused(api.CodeBadRequest, "not staged here, or a commit timestamp below the prepare timestamp")
+		if h := a.m.txns.prepared[txnKey{t.Partition, t.ID}]; h != nil && (len(h.rec.Participants) == 0 || t.Confirm.At < h.rec.At) {
+			return rejected(api.CodeBadRequest, "not staged here, or a commit timestamp below the prepare timestamp")
 		}
-		answer, err = a.confirm(t)
+		response, err = a.confirm(t)
 	case t.Reject != nil:
-		answer, err = a.reject(t)
+		response, err = a.reject(t)
 	case t.Poll != nil:
-		answer, err = a.poll(t)
+		response, err = a.poll(t)
 	}
 	if err != nil {
 		return err
 	}
-	if len(a.answers) == cap(a.answers) {
-		a.answers = make([]txn.Answer, 0, len(a.m.decoder.commands))
+	if len(a.responses) == cap(a.responses) {
+		a.responses = make([]txn.Response, 0, len(a.m.decoder.commands))
 	}
-	a.answers = append(a.answers, answer)
-	r.Txn = &a.answers[len(a.answers)-1]
+	a.responses = append(a.responses, response)
+	r.Txn = &a.responses[len(a.responses)-1]
 	var code uint64
-	if answer.Conflict != nil {
-		code = uint64(answer.Conflict.Code)
+	if response.Conflict != nil {
+		code = uint64(response.Conflict.Code)
 	}
-	a.fold(opAnswer, nil, uint64(answer.State), uint64(answer.At), code)
+	a.fold(opResult, nil, uint64(response.State), uint64(response.At), code)
 	return nil
 }
 
@@ -472,101 +473,102 @@ func (a *applier) reserve(at hlc.Timestamp, t *Txn) hlc.Timestamp {
 }
 
 // prepare casts the vote of a participant, or stages the transaction at the coordinator partition.
-func (a *applier) prepare(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
+func (a *applier) prepare(at hlc.Timestamp, t *Txn) (txn.Response, error) {
 	k := txnKey{t.Partition, t.ID}
-	if h := a.m.held.prepared[k]; h != nil {
-		return txn.Answer{State: txn.Prepared, At: h.rec.At, Duplicate: true}, nil
+	if h := a.m.txns.prepared[k]; h != nil {
+		return txn.Response{State: txn.Prepared, At: h.rec.At, Duplicate: true}, nil
 	}
 	staged := len(t.Prepare.Participants) > 0
-	no := txn.Refused
+	no := txn.VotedNo
 	if staged {
 		no = txn.Aborted
-		if answer, found, err := a.decided(k); found || err != nil {
-			return answer, err
+		if response, found, err := a.decided(k); found || err != nil {
+			return response, err
 		}
-	} else if state, found, err := a.endAt(k); found && !(mutant.On(mutant.LatePrepare) && state == txn.Done) || err != nil {
-		return txn.Answer{State: state, Duplicate: true}, err
+	} else if state, found, err := a.participantOutcome(k); found && !(mutant.On(mutant.LatePrepare) && state == txn.Done) || err != nil {
+		return txn.Response{State: state, Duplicate: true}, err
 	}
 	if a.expired(t.ID) {
-		return txn.Answer{State: txn.Expired}, nil
+		return txn.Response{State: txn.Expired}, nil
 	}
 	ts := max(at, a.meta.clock+1)
 	intents, conflict, err := a.evaluatePart(t, t.Partition, &t.Prepare.Part, ts)
 	switch {
 	case err != nil:
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	case conflict != nil:
-		a.end(k, no)
-		return txn.Answer{State: no, Conflict: conflict}, nil
+		a.storeOutcome(k, no)
+		return txn.Response{State: no, Conflict: conflict}, nil
 	}
-	if ts, err = a.tick(at); err != nil {
-		return txn.Answer{}, err
+	if ts, err = a.nextTimestamp(at); err != nil {
+		return txn.Response{}, err
 	}
 	rec := txn.PreparedRecord{
-		Participants: t.Prepare.Participants,
-		By:           t.Prepare.Part.By,
-		Home:         t.Prepare.Home, At: ts, Deadline: t.Prepare.Deadline, Born: t.Prepare.Born,
-		Reads: t.Prepare.Part.Reads, Ranges: t.Prepare.Part.Ranges, Intents: intents,
+		Participants:         t.Prepare.Participants,
+		By:                   t.Prepare.Part.By,
+		CoordinatorPartition: t.Prepare.CoordinatorPartition, At: ts, Deadline: t.Prepare.Deadline,
+		FirstAttempt: t.Prepare.FirstAttempt,
+		Reads:        t.Prepare.Part.Reads, Ranges: t.Prepare.Part.Ranges, Intents: intents,
 	}
 	if mutant.On(mutant.ReadsUnlocked) {
 		rec.Reads, rec.Ranges = nil, nil
 	}
 	// The lock table outlives the entry, so it needs its own copy of the record.
 	a.row = rec.Append(a.row[:0])
-	h, err := newHeld(k, bytes.Clone(a.row))
+	h, err := newPreparedTxn(k, bytes.Clone(a.row))
 	if err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
 	a.change(lockChange{add: h})
-	return txn.Answer{State: txn.Prepared, At: ts}, a.setRecord(k, mvcc.RolePrepared, a.row)
+	return txn.Response{State: txn.Prepared, At: ts}, a.setRecord(k, mvcc.RolePrepared, a.row)
 }
 
 // staged returns the status of a transaction that is staged at this partition, and reports whether it is.
-func (a *applier) staged(k txnKey) (txn.Answer, bool) {
-	if h := a.m.held.prepared[k]; h != nil && len(h.rec.Participants) > 0 {
+func (a *applier) staged(k txnKey) (txn.Response, bool) {
+	if h := a.m.txns.prepared[k]; h != nil && len(h.rec.Participants) > 0 {
 		return h.staged(), true
 	}
-	return txn.Answer{}, false
+	return txn.Response{}, false
 }
 
 // decided returns the coordinator partition's stored decision, and reports whether there is one.
-func (a *applier) decided(k txnKey) (txn.Answer, bool, error) {
-	if rec := a.m.held.committed[k]; rec != nil {
-		return txn.Answer{State: txn.Committed, At: rec.At, Duplicate: true}, true, nil
+func (a *applier) decided(k txnKey) (txn.Response, bool, error) {
+	if rec := a.m.txns.committed[k]; rec != nil {
+		return txn.Response{State: txn.Committed, At: rec.At, Duplicate: true}, true, nil
 	}
 	if a.expired(k.id) {
-		return txn.Answer{}, false, nil // ignore an expired outcome whose row is not deleted yet
+		return txn.Response{}, false, nil // ignore an expired outcome whose row is not deleted yet
 	}
 	id := api.RequestID(k.id)
-	b, found, err := a.firstAnswer(k.partition, &id, ofRequest|ofHome)
+	b, found, err := a.findResult(k.partition, &id, ofRequest|ofCoordinator)
 	if err != nil || !found {
-		return txn.Answer{}, false, err
+		return txn.Response{}, false, err
 	}
-	answer, err := decodeDecision(b)
-	answer.Duplicate = true
-	return answer, err == nil, err
+	response, err := decodeDecision(b)
+	response.Duplicate = true
+	return response, err == nil, err
 }
 
 // decideTxn is the commit point of a transaction that was not staged.
-func (a *applier) decideTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
+func (a *applier) decideTxn(at hlc.Timestamp, t *Txn) (txn.Response, error) {
 	k := txnKey{t.Partition, t.ID}
 	known, err := a.knownRequest(t)
 	if err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
-	if answer, found, err := a.decided(k); found || err != nil {
-		answer.Write = known
-		return answer, err
+	if response, found, err := a.decided(k); found || err != nil {
+		response.Write = known
+		return response, err
 	}
-	if answer, found := a.staged(k); found {
-		return answer, nil
+	if response, found := a.staged(k); found {
+		return response, nil
 	}
 	switch {
 	case a.expired(t.ID) || a.expiredRequest(t):
-		return txn.Answer{State: txn.Expired}, nil
+		return txn.Response{State: txn.Expired}, nil
 	case known != nil: // another attempt of the request has a result
-		a.end(k, txn.Aborted)
-		return txn.Answer{State: txn.Aborted, Duplicate: true, Write: known}, nil
+		a.storeOutcome(k, txn.Aborted)
+		return txn.Response{State: txn.Aborted, Duplicate: true, Write: known}, nil
 	}
 	at = max(at, t.Decide.MaxP)
 	if t.isBulk() {
@@ -575,26 +577,26 @@ func (a *applier) decideTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 	intents, conflict, err := a.evaluatePart(t, t.Partition, &t.Decide.Part, max(at, a.meta.clock+1))
 	switch {
 	case err != nil:
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	case conflict != nil:
-		a.end(k, txn.Aborted)
-		return txn.Answer{State: txn.Aborted, Conflict: conflict}, nil
+		a.storeOutcome(k, txn.Aborted)
+		return txn.Response{State: txn.Aborted, Conflict: conflict}, nil
 	}
-	c, err := a.tick(at)
+	c, err := a.nextTimestamp(at)
 	if err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
-	if err := a.realise(t.Partition, t.Decide.Part.By, intents, c); err != nil {
-		return txn.Answer{}, err
+	if err := a.applyIntents(t.Partition, t.Decide.Part.By, intents, c); err != nil {
+		return txn.Response{}, err
 	}
 	if err := a.recordDecision(k, c, t.Decide.Participants); err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
-	answer := txn.Answer{State: txn.Committed, At: c}
+	response := txn.Response{State: txn.Committed, At: c}
 	if t.Request != nil {
-		answer.Write, err = a.recordWrite(t, &intents[0], c)
+		response.Write, err = a.recordWrite(t, &intents[0], c)
 	}
-	return answer, err
+	return response, err
 }
 
 // recordDecision stores the commit of a transaction over several partitions: as a committed record, from which
@@ -617,20 +619,20 @@ func (a *applier) recordCommit(k txnKey, c hlc.Timestamp) error {
 		return nil
 	}
 	id := api.RequestID(k.id)
-	return a.remember(&id, k.partition, &Result{Wire: api.WriteResult{Time: uint64(c)}}, false)
+	return a.storeResult(&id, k.partition, &Result{Wire: api.WriteResult{Time: uint64(c)}}, false)
 }
 
 // resolve applies the decision at a participant.
-func (a *applier) resolve(t *Txn) (txn.Answer, error) {
+func (a *applier) resolve(t *Txn) (txn.Response, error) {
 	k := txnKey{t.Partition, t.ID}
-	done := txn.Answer{State: txn.Done}
-	h := a.m.held.prepared[k]
+	done := txn.Response{State: txn.Done}
+	h := a.m.txns.prepared[k]
 	if h == nil {
-		_, found, err := a.endAt(k)
+		_, found, err := a.participantOutcome(k)
 		if found || err != nil || a.expired(t.ID) {
 			return done, err
 		}
-		a.end(k, txn.Done)
+		a.storeOutcome(k, txn.Done)
 		return done, nil
 	}
 	if t.Resolve.Commit {
@@ -638,7 +640,7 @@ func (a *applier) resolve(t *Txn) (txn.Answer, error) {
 		if !mutant.On(mutant.ClockUnraised) {
 			a.raise(t.Resolve.At)
 		}
-		if err := a.realise(k.partition, h.rec.By, h.rec.Intents, t.Resolve.At); err != nil {
+		if err := a.applyIntents(k.partition, h.rec.By, h.rec.Intents, t.Resolve.At); err != nil {
 			return done, err
 		}
 	}
@@ -646,79 +648,79 @@ func (a *applier) resolve(t *Txn) (txn.Answer, error) {
 }
 
 // release deletes a prepared record and releases its locks. A participant also stores the outcome Done.
-func (a *applier) release(h *held) error {
+func (a *applier) release(h *preparedTxn) error {
 	a.change(lockChange{remove: h})
 	if err := a.deleteRecord(h.txnKey, mvcc.RolePrepared); err != nil || a.expired(h.id) || len(h.rec.Participants) > 0 {
 		return err
 	}
-	a.end(h.txnKey, txn.Done)
+	a.storeOutcome(h.txnKey, txn.Done)
 	return nil
 }
 
 // confirm commits a staged transaction at the coordinator partition.
-func (a *applier) confirm(t *Txn) (txn.Answer, error) {
+func (a *applier) confirm(t *Txn) (txn.Response, error) {
 	k := txnKey{t.Partition, t.ID}
-	h := a.m.held.prepared[k]
+	h := a.m.txns.prepared[k]
 	if h == nil {
-		if answer, found, err := a.decided(k); found || err != nil {
-			return answer, err
+		if response, found, err := a.decided(k); found || err != nil {
+			return response, err
 		}
 		if a.expired(t.ID) {
-			return txn.Answer{State: txn.Expired}, nil
+			return txn.Response{State: txn.Expired}, nil
 		}
-		return txn.Answer{}, nil
+		return txn.Response{}, nil
 	}
 	c := t.Confirm.At
 	a.raise(c) // as in resolve
-	if err := a.realise(k.partition, h.rec.By, h.rec.Intents, c); err != nil {
-		return txn.Answer{}, err
+	if err := a.applyIntents(k.partition, h.rec.By, h.rec.Intents, c); err != nil {
+		return txn.Response{}, err
 	}
 	if err := a.release(h); err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
-	return txn.Answer{State: txn.Committed, At: c}, a.recordDecision(k, c, h.rec.Participants)
+	return txn.Response{State: txn.Committed, At: c}, a.recordDecision(k, c, h.rec.Participants)
 }
 
 // reject aborts a transaction at the coordinator partition, after a participant has voted no.
-func (a *applier) reject(t *Txn) (txn.Answer, error) {
+func (a *applier) reject(t *Txn) (txn.Response, error) {
 	k := txnKey{t.Partition, t.ID}
-	if answer, found, err := a.decided(k); found || err != nil {
-		return answer, err
+	if response, found, err := a.decided(k); found || err != nil {
+		return response, err
 	}
-	if h := a.m.held.prepared[k]; h != nil {
+	if h := a.m.txns.prepared[k]; h != nil {
 		if err := a.release(h); err != nil {
-			return txn.Answer{}, err
+			return txn.Response{}, err
 		}
 	}
 	if a.expired(t.ID) {
-		return txn.Answer{State: txn.Expired}, nil
+		return txn.Response{State: txn.Expired}, nil
 	}
-	a.end(k, txn.Aborted)
-	return txn.Answer{State: txn.Aborted}, nil
+	a.storeOutcome(k, txn.Aborted)
+	return txn.Response{State: txn.Aborted}, nil
 }
 
 // poll runs a Poll.
-func (a *applier) poll(t *Txn) (txn.Answer, error) {
+func (a *applier) poll(t *Txn) (txn.Response, error) {
 	k := txnKey{t.Partition, t.ID}
-	if h := a.m.held.prepared[k]; h != nil {
-		return txn.Answer{State: txn.Prepared, At: h.rec.At, Duplicate: true}, nil
+	if h := a.m.txns.prepared[k]; h != nil {
+		return txn.Response{State: txn.Prepared, At: h.rec.At, Duplicate: true}, nil
 	}
-	if state, found, err := a.endAt(k); found || err != nil {
-		return txn.Answer{State: state, Duplicate: true}, err
+	if state, found, err := a.participantOutcome(k); found || err != nil {
+		return txn.Response{State: state, Duplicate: true}, err
 	}
 	switch {
 	case a.expired(t.ID):
-		return txn.Answer{State: txn.Expired}, nil
+		return txn.Response{State: txn.Expired}, nil
 	case t.Poll.Deny && mutant.On(mutant.DenyUnwritten):
-		return txn.Answer{State: txn.Refused}, nil
+		return txn.Response{State: txn.VotedNo}, nil
 	case t.Poll.Deny:
-		a.end(k, txn.Refused)
-		return txn.Answer{State: txn.Refused}, nil
+		a.storeOutcome(k, txn.VotedNo)
+		return txn.Response{State: txn.VotedNo}, nil
 	}
 	if !mutant.On(mutant.PollRaisesNothing) {
 		a.raise(t.Poll.Raise)
 	}
-	return txn.Answer{State: txn.None}, nil
+	return txn.Response{State: txn.None}, nil
 }
 
 // raise advances the clock without writing a version.
@@ -732,55 +734,55 @@ func (a *applier) raise(to hlc.Timestamp) {
 }
 
 // pushTxn runs a PushTxn.
-func (a *applier) settle(t *Txn) (txn.Answer, error) {
+func (a *applier) pushTxn(t *Txn) (txn.Response, error) {
 	k := txnKey{t.Partition, t.ID}
-	if answer, found, err := a.decided(k); found || err != nil {
-		return answer, err
+	if response, found, err := a.decided(k); found || err != nil {
+		return response, err
 	}
-	if answer, found := a.staged(k); found {
-		if t.Settle.Abort && mutant.On(mutant.StagedAborted) {
+	if response, found := a.staged(k); found {
+		if t.Push.Abort && mutant.On(mutant.StagedAborted) {
 			return a.reject(t)
 		}
-		return answer, nil
+		return response, nil
 	}
 	switch {
 	case a.expired(t.ID): // it can no longer commit
-		return txn.Answer{State: txn.Expired}, nil
-	case t.Settle.Abort && mutant.On(mutant.AbortUnwritten):
-		return txn.Answer{State: txn.Aborted}, nil
-	case t.Settle.Abort:
-		a.end(k, txn.Aborted)
-		return txn.Answer{State: txn.Aborted}, nil
+		return txn.Response{State: txn.Expired}, nil
+	case t.Push.Abort && mutant.On(mutant.AbortUnwritten):
+		return txn.Response{State: txn.Aborted}, nil
+	case t.Push.Abort:
+		a.storeOutcome(k, txn.Aborted)
+		return txn.Response{State: txn.Aborted}, nil
 	}
 	if !mutant.On(mutant.AskRaisesNothing) {
-		a.raise(t.Settle.Raise)
+		a.raise(t.Push.Raise)
 	}
-	return txn.Answer{State: txn.None}, nil
+	return txn.Response{State: txn.None}, nil
 }
 
 // commitTxn runs a one-phase Commit.
-func (a *applier) commitTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
-	home := txnKey{t.Partition, t.ID}
+func (a *applier) commitTxn(at hlc.Timestamp, t *Txn) (txn.Response, error) {
+	coordinator := txnKey{t.Partition, t.ID}
 	known, err := a.knownRequest(t)
 	if err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
-	if answer, found, err := a.decided(home); found || err != nil {
-		answer.Write = known
-		return answer, err
+	if response, found, err := a.decided(coordinator); found || err != nil {
+		response.Write = known
+		return response, err
 	}
-	if answer, found := a.staged(home); found {
-		return answer, nil // staged before a move brought all its partitions here
+	if response, found := a.staged(coordinator); found {
+		return response, nil // staged before a move brought all its partitions here
 	}
 	switch {
 	case a.expired(t.ID) || a.expiredRequest(t):
-		return txn.Answer{State: txn.Expired}, nil
+		return txn.Response{State: txn.Expired}, nil
 	case known != nil: // this or another attempt has a result
-		return txn.Answer{State: txn.Aborted, Duplicate: true, Write: known}, nil
+		return txn.Response{State: txn.Aborted, Duplicate: true, Write: known}, nil
 	}
-	abort := func(why *txn.Conflict) (txn.Answer, error) {
-		a.end(home, txn.Aborted)
-		return txn.Answer{State: txn.Aborted, Conflict: why}, nil
+	abort := func(why *txn.Conflict) (txn.Response, error) {
+		a.storeOutcome(coordinator, txn.Aborted)
+		return txn.Response{State: txn.Aborted, Conflict: why}, nil
 	}
 	ts := max(at, a.meta.clock+1)
 	all := make([][]txn.Intent, len(t.Commit.Parts))
@@ -789,9 +791,9 @@ func (a *applier) commitTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 		if p.Partition != t.Partition {
 			// Before the partition moved here, another coordinator may have sent it a step of the same transaction,
 			// and left an outcome.
-			_, found, err := a.endAt(txnKey{p.Partition, t.ID})
+			_, found, err := a.participantOutcome(txnKey{p.Partition, t.ID})
 			if err != nil {
-				return txn.Answer{}, err
+				return txn.Response{}, err
 			}
 			if found {
 				return abort(nil)
@@ -799,52 +801,52 @@ func (a *applier) commitTxn(at hlc.Timestamp, t *Txn) (txn.Answer, error) {
 		}
 		var conflict *txn.Conflict
 		if all[i], conflict, err = a.evaluatePart(t, p.Partition, &p.Part, ts); err != nil {
-			return txn.Answer{}, err
+			return txn.Response{}, err
 		}
 		if conflict != nil {
 			return abort(conflict)
 		}
 	}
-	if t.Request != nil && t.Request.Refused != nil {
-		row, err := a.recordRefusal(t)
-		return txn.Answer{State: txn.Aborted, Write: row}, err
+	if t.Request != nil && t.Request.Rejected != nil {
+		row, err := a.recordRejection(t)
+		return txn.Response{State: txn.Aborted, Write: row}, err
 	}
-	c, err := a.tick(at)
+	c, err := a.nextTimestamp(at)
 	if err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
 	for i := range t.Commit.Parts {
 		k := txnKey{t.Commit.Parts[i].Partition, t.ID}
-		err := a.realise(k.partition, t.Commit.Parts[i].Part.By, all[i], c)
-		switch h := a.m.held.prepared[k]; {
+		err := a.applyIntents(k.partition, t.Commit.Parts[i].Part.By, all[i], c)
+		switch h := a.m.txns.prepared[k]; {
 		case err != nil:
 		case h != nil:
 			err = a.release(h)
-		case k != home:
-			a.end(k, txn.Done)
+		case k != coordinator:
+			a.storeOutcome(k, txn.Done)
 		}
 		if err != nil {
-			return txn.Answer{}, err
+			return txn.Response{}, err
 		}
 	}
-	answer := txn.Answer{State: txn.Committed, At: c}
+	response := txn.Response{State: txn.Committed, At: c}
 	if t.Request == nil {
-		return answer, a.recordCommit(home, c)
+		return response, a.recordCommit(coordinator, c)
 	}
 	// The transaction's own ID needs no result, because nothing was prepared under it.
-	answer.Write, err = a.recordWrite(t, &all[slices.IndexFunc(t.Commit.Parts, t.atHome)][0], c)
-	return answer, err
+	response.Write, err = a.recordWrite(t, &all[slices.IndexFunc(t.Commit.Parts, t.isCoordinatorPart)][0], c)
+	return response, err
 }
 
 // forget deletes the committed record. The commit stays stored under the transaction's ID.
-func (a *applier) forget(t *Txn) (txn.Answer, error) {
+func (a *applier) forget(t *Txn) (txn.Response, error) {
 	k := txnKey{t.Partition, t.ID}
-	rec := a.m.held.committed[k]
+	rec := a.m.txns.committed[k]
 	if rec == nil {
-		return txn.Answer{State: txn.None}, nil
+		return txn.Response{State: txn.None}, nil
 	}
 	a.change(lockChange{of: true, committed: k})
-	return txn.Answer{State: txn.Committed, At: rec.At}, a.deleteRecord(k, mvcc.RoleCommitted)
+	return txn.Response{State: txn.Committed, At: rec.At}, a.deleteRecord(k, mvcc.RoleCommitted)
 }
 
 // expired reports whether an ID is below the request horizon. Its outcomes may have been deleted, so no new vote or
@@ -853,6 +855,6 @@ func (a *applier) expired(id txn.ID) bool { return hlc.Timestamp(id.Time) < a.me
 
 // change updates Apply's lock table, and queues the change for the readers' copy.
 func (a *applier) change(c lockChange) {
-	a.m.held.apply(&c)
+	a.m.txns.apply(&c)
 	a.changes = append(a.changes, c)
 }

@@ -30,7 +30,7 @@ func (r *txnRig) do(at hlc.Timestamp, c Command) Result {
 	return r.mustApply(mustEntry(r.t, r.index, c))[0][0]
 }
 
-func (r *txnRig) step(at hlc.Timestamp, x Txn) txn.Answer {
+func (r *txnRig) step(at hlc.Timestamp, x Txn) txn.Response {
 	r.t.Helper()
 	if x.Epoch == 0 {
 		x.Epoch = 1
@@ -69,10 +69,13 @@ func writes(t testing.TB, id, json string) txn.Part {
 }
 
 func prepare(n uint64, p placement.PartitionID, part txn.Part) Txn {
-	return Txn{ID: txnID(n), Partition: p, Prepare: &Prepare{Home: 0, Deadline: 500, Born: 40, Part: part}}
+	return Txn{
+		ID: txnID(n), Partition: p,
+		Prepare: &Prepare{CoordinatorPartition: 0, Deadline: 500, FirstAttempt: 40, Part: part},
+	}
 }
 
-func expect(t *testing.T, what string, got txn.Answer, state txn.State, at hlc.Timestamp) {
+func expect(t *testing.T, what string, got txn.Response, state txn.State, at hlc.Timestamp) {
 	t.Helper()
 	if got.State != state || at != 0 && got.At != at {
 		t.Fatalf("%s: %s at %d (%+v), want %s at %d", what, got.State, got.At, got.Conflict, state, at)
@@ -97,7 +100,7 @@ func TestTwoGroups(t *testing.T) {
 	}
 	// Single writes meet the intent, the shared lock, and nothing else.
 	for _, id := range []string{"b", "nothing"} {
-		if res := r.put(130, 1, id, `{}`); res.Wire.Error == nil || res.Wire.Error.Code != api.CodeLocked || res.Rival != txnID(1) {
+		if res := r.put(130, 1, id, `{}`); res.Wire.Error == nil || res.Wire.Error.Code != api.CodeLocked || res.Holder != txnID(1) {
 			t.Fatalf("writing %s beside a prepared transaction: %+v", id, res)
 		}
 	}
@@ -107,7 +110,7 @@ func TestTwoGroups(t *testing.T) {
 	decide := Txn{ID: txnID(1), Decide: &Decide{MaxP: 400, Participants: []placement.PartitionID{1}, Part: writes(t, "a", `{"n":2}`)}}
 	expect(t, "decide", r.step(200, decide), txn.Committed, 400)
 	expect(t, "decide again", r.step(500, decide), txn.Committed, 400)
-	expect(t, "abort comes too late", r.step(501, Txn{ID: txnID(1), Settle: &Settle{Abort: true}}), txn.Committed, 400)
+	expect(t, "abort comes too late", r.step(501, Txn{ID: txnID(1), Push: &PushTxn{Abort: true}}), txn.Committed, 400)
 	reopen()
 	if a, err := r.Decision(0, 1, txnID(1)); err != nil || a.State != txn.Committed || a.At != 400 {
 		t.Fatalf("home says %+v, %v", a, err)
@@ -130,7 +133,7 @@ func TestTwoGroups(t *testing.T) {
 		t.Fatalf("the clock is at %d below the commit", r.Clock())
 	}
 	expect(t, "forget", r.step(600, Txn{ID: txnID(1), Forget: &Forget{}}), txn.Committed, 400)
-	expect(t, "forgotten is not unknown", r.step(600, Txn{ID: txnID(1), Settle: &Settle{Abort: true}}), txn.Committed, 400)
+	expect(t, "forgotten is not unknown", r.step(600, Txn{ID: txnID(1), Push: &PushTxn{Abort: true}}), txn.Committed, 400)
 	expect(t, "nor to be decided again", r.step(600, decide), txn.Committed, 400)
 	if r.LocksHeld() != 0 || len(r.Unfinished(hlc.Max)) != 0 {
 		t.Fatal("something is left")
@@ -204,12 +207,12 @@ func TestConflicts(t *testing.T) {
 				expect(t, "prepare", got, txn.Prepared, 120)
 				return
 			}
-			expect(t, "prepare", got, txn.Refused, 0)
+			expect(t, "prepare", got, txn.VotedNo, 0)
 			if got.Conflict == nil || got.Conflict.Code != tc.code {
 				t.Fatalf("refused for %+v, want code %v", got.Conflict, tc.code)
 			}
 			r.step(130, Txn{ID: txnID(7), Partition: 1, Resolve: &Resolve{}})
-			expect(t, "prepare again", r.step(140, prepare(1, 1, tc.part)), txn.Refused, 0)
+			expect(t, "prepare again", r.step(140, prepare(1, 1, tc.part)), txn.VotedNo, 0)
 			expect(t, "resolve", r.step(150, Txn{ID: txnID(1), Partition: 1, Resolve: &Resolve{}}), txn.Done, 0)
 			r.verify()
 		})
@@ -221,12 +224,12 @@ func TestAbort(t *testing.T) {
 	r := newTxnRig(t)
 	part := writes(t, "b", `{}`)
 	expect(t, "prepare", r.step(110, prepare(1, 1, part)), txn.Prepared, 110)
-	ask := Txn{ID: txnID(1), Settle: &Settle{Raise: 300}}
+	ask := Txn{ID: txnID(1), Push: &PushTxn{Raise: 300}}
 	expect(t, "ask", r.step(111, ask), txn.None, 0)
 	if r.Clock() < 300 {
 		t.Fatal("the ask did not raise the clock: it may be committed below what was read")
 	}
-	expect(t, "abort", r.step(112, Txn{ID: txnID(1), Settle: &Settle{Abort: true}}), txn.Aborted, 0)
+	expect(t, "abort", r.step(112, Txn{ID: txnID(1), Push: &PushTxn{Abort: true}}), txn.Aborted, 0)
 	decide := Txn{ID: txnID(1), Decide: &Decide{MaxP: 110, Participants: []placement.PartitionID{1}}}
 	expect(t, "a late decide", r.step(400, decide), txn.Aborted, 0)
 	expect(t, "resolve", r.step(401, Txn{ID: txnID(1), Partition: 1, Resolve: &Resolve{}}), txn.Done, 0)
@@ -240,14 +243,14 @@ func TestAbort(t *testing.T) {
 	expect(t, "and the prepare", r.step(404, prepare(2, 1, part)), txn.Done, 0)
 	// The push has raised the clock, so a commit is above it.
 	expect(t, "prepare", r.step(405, prepare(3, 1, writes(t, "c", `{}`))), txn.Prepared, 405)
-	r.step(406, Txn{ID: txnID(3), Settle: &Settle{Raise: 900}})
+	r.step(406, Txn{ID: txnID(3), Push: &PushTxn{Raise: 900}})
 	if a := r.step(407, Txn{ID: txnID(3), Decide: &Decide{MaxP: 405, Participants: []placement.PartitionID{1}}}); a.State != txn.Committed || a.At <= 900 {
 		t.Fatalf("asked with 900, and committed %s at %d", a.State, a.At)
 	}
 }
 
 func stage(n uint64, part txn.Part, participants ...placement.PartitionID) Txn {
-	return Txn{ID: txnID(n), Partition: 0, Prepare: &Prepare{Participants: participants, Home: 0, Deadline: 500, Born: 40, Part: part}}
+	return Txn{ID: txnID(n), Partition: 0, Prepare: &Prepare{Participants: participants, CoordinatorPartition: 0, Deadline: 500, FirstAttempt: 40, Part: part}}
 }
 
 // TestStaged follows a transaction that the coordinator partition prepares together with its participant, across
@@ -262,8 +265,8 @@ func TestStaged(t *testing.T) {
 	expect(t, "prepare", r.step(400, prepare(1, 1, writes(t, "b", `{}`))), txn.Prepared, 400)
 	reopen()
 	expect(t, "stage again", r.step(120, stage(1, part, 1)), txn.Prepared, 110)
-	settle := func(s Settle) Txn { return Txn{ID: txnID(1), Settle: &s} }
-	for _, s := range []Settle{{Abort: true}, {Raise: 900}} {
+	settle := func(s PushTxn) Txn { return Txn{ID: txnID(1), Push: &s} }
+	for _, s := range []PushTxn{{Abort: true}, {Raise: 900}} {
 		a := r.step(121, settle(s))
 		if expect(t, "home alone cannot say", a, txn.Staged, 110); len(a.Participants) != 1 || a.Participants[0] != 1 {
 			t.Fatalf("participants %v", a.Participants)
@@ -322,9 +325,9 @@ func TestStagedAborted(t *testing.T) {
 	if r.Clock() < 300 {
 		t.Fatal("the clock was not raised: it may be committed below what was read")
 	}
-	expect(t, "nor ever", r.step(112, poll(1, Poll{Deny: true})), txn.Refused, 0)
-	expect(t, "a late prepare", r.step(113, prepare(1, 1, writes(t, "b", `{}`))), txn.Refused, 0)
-	expect(t, "asked again", r.step(114, poll(1, Poll{})), txn.Refused, 0)
+	expect(t, "nor ever", r.step(112, poll(1, Poll{Deny: true})), txn.VotedNo, 0)
+	expect(t, "a late prepare", r.step(113, prepare(1, 1, writes(t, "b", `{}`))), txn.VotedNo, 0)
+	expect(t, "asked again", r.step(114, poll(1, Poll{})), txn.VotedNo, 0)
 	reject := Txn{ID: txnID(1), Reject: &Reject{}}
 	expect(t, "reject", r.step(115, reject), txn.Aborted, 0)
 	expect(t, "reject again", r.step(116, reject), txn.Aborted, 0)

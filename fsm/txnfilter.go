@@ -46,13 +46,13 @@ func (r filteredRange) matches(id string, body doc.Raw) bool {
 
 // hasFilters reports whether a prepared transaction has scanned a collection with a filter.
 func (t *lockTable) hasFilters(c placement.CollectionID) bool {
-	return slices.ContainsFunc(t.ranged, func(h *held) bool {
+	return slices.ContainsFunc(t.ranged, func(h *preparedTxn) bool {
 		return slices.ContainsFunc(h.filtered, func(r filteredRange) bool { return r.Collection == c })
 	})
 }
 
 // filterHolder returns another prepared transaction whose filter one of a document's versions satisfies.
-func (t *lockTable) filterHolder(c placement.CollectionID, id string, self txn.ID, versions ...doc.Raw) *held {
+func (t *lockTable) filterHolder(c placement.CollectionID, id string, self txn.ID, versions ...doc.Raw) *preparedTxn {
 	if mutant.On(mutant.FilterUnlocked) {
 		return nil
 	}
@@ -68,16 +68,17 @@ func (t *lockTable) filterHolder(c placement.CollectionID, id string, self txn.I
 }
 
 // writerInRange returns another transaction that is about to change what a range of IDs depends on, and the document.
-func (a *applier) writerInRange(p placement.PartitionID, r *txn.Range, self txn.ID) (*held, string, error) {
-	first, id := a.m.held.intentIn(p, r, self)
+func (a *applier) writerInRange(p placement.PartitionID, r *txn.Range, self txn.ID) (*preparedTxn, string, error) {
+	first, id := a.m.txns.intentIn(p, r, self)
 	if first == nil || r.Filter == "" {
 		return first, id, nil
 	}
 	filtered := newFilteredRange(r)
-	for _, h := range a.m.held.otherWriters(self) {
+	for _, h := range a.m.txns.otherWriters(self) {
 		for i := range h.rec.Intents {
 			n := &h.rec.Intents[i]
-			if n.Collection != r.Collection || n.Nothing || !r.Contains(n.ID) || mutant.On(mutant.FilterIntentsUnseen) {
+			if n.Collection != r.Collection || n.LockOnly || !r.Contains(n.ID) ||
+				mutant.On(mutant.FilterIntentsUnseen) {
 				continue
 			}
 			old, err := a.storedRow(h.partition, n.Collection, n.ID)
@@ -124,7 +125,7 @@ func (s versionSource) changedMatch(partitions []placement.PartitionID, r filter
 func (s versionSource) changedKeys(p placement.PartitionID, r *txn.Range) (keys []string, err error) {
 	start, end := rangeSpan(s.group, p, r)
 	for from := start; len(keys) <= maxExaminedBytes/versionBytes && bytes.Compare(from, end) < 0; {
-		key, err := s.reader.Younger(from, end, r.At)
+		key, err := s.reader.FirstNewer(from, end, r.At)
 		if err != nil {
 			return nil, err
 		}

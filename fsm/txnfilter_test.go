@@ -65,7 +65,7 @@ func TestFilteredRangeValidation(t *testing.T) {
 		prepare := r.preparing(0, 1, part)
 		vote := r.last(append(entry, prepare)...).Txn
 		conflict, err := r.Verify([]PartitionPart{{0, part}}, 1)
-		if err != nil || (vote.State == txn.Refused) != want || (conflict != nil) != want {
+		if err != nil || (vote.State == txn.VotedNo) != want || (conflict != nil) != want {
 			t.Fatalf("turn %d, conflict %t: the vote is %+v, and a read gets %+v, %v", turn, want, vote, conflict, err)
 		}
 		if want {
@@ -90,7 +90,7 @@ func TestFilteredRangeLocks(t *testing.T) {
 		writer, scan := r.preparing(3, 1, writes), r.preparing(0, 1, r.filteredScan(r.Clock()))
 		r.do(writer)
 		blockers, _ := r.Blockers(&scan)
-		if vote := r.last(scan).Txn; (vote.State == txn.Refused) != want || len(blockers) > 0 {
+		if vote := r.last(scan).Txn; (vote.State == txn.VotedNo) != want || len(blockers) > 0 {
 			t.Errorf("%v: a scan beside a prepared write is %v, and waits for %v", c, vote.State, blockers)
 		}
 		r.abort(writer)
@@ -99,7 +99,7 @@ func TestFilteredRangeLocks(t *testing.T) {
 		r.do(r.preparing(0, 1, r.filteredScan(r.Clock())))
 		writer = r.preparing(3, 1, writes)
 		blockers, _ = r.Blockers(&writer)
-		if vote := r.last(writer).Txn; (vote.State == txn.Refused) != want || len(blockers) > 0 {
+		if vote := r.last(writer).Txn; (vote.State == txn.VotedNo) != want || len(blockers) > 0 {
 			t.Errorf("%v: a transaction beside a prepared scan is %v, and waits for %v", c, vote.State, blockers)
 		}
 		r.abort(writer)
@@ -115,7 +115,7 @@ func TestFilteredRangeLimits(t *testing.T) {
 	invalid := r.filteredScan(r.Clock())
 	invalid.Ranges[0].Filter = "\xc1"
 	r.do(r.setting(0, 2))
-	if vote := r.last(r.preparing(0, 1, invalid)).Txn; vote.State != txn.Refused {
+	if vote := r.last(r.preparing(0, 1, invalid)).Txn; vote.State != txn.VotedNo {
 		t.Errorf("with an invalid filter, the vote is %v", vote.State)
 	}
 	const size = 512 << 10
@@ -125,7 +125,7 @@ func TestFilteredRangeLimits(t *testing.T) {
 		c.Write.Item.Body = large
 		r.do(c)
 	}
-	if vote := r.last(r.preparing(0, 1, part)).Txn; vote.State != txn.Refused {
+	if vote := r.last(r.preparing(0, 1, part)).Txn; vote.State != txn.VotedNo {
 		t.Errorf("after too many writes, the vote is %v", vote.State)
 	}
 }

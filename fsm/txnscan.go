@@ -20,7 +20,7 @@ import (
 const movedDetail = "was scanned while a partition changed its shard group"
 
 // hasExactly reports whether the group owns just the partitions that a placement map gave it.
-func (v *view) hasExactly(s txn.Share) bool {
+func (v *view) hasExactly(s txn.GroupPartitions) bool {
 	if mutant.On(mutant.ScanShareUnchecked) {
 		return true
 	}
@@ -41,7 +41,7 @@ func (v *view) awaitsMap(t *Txn) bool {
 }
 
 // checkGroupPartitions returns a conflict if a group range is for other partitions than the group has.
-func (v *view) otherShare(r *txn.Range) *txn.Conflict {
+func (v *view) checkGroupPartitions(r *txn.Range) *txn.Conflict {
 	if !r.IsGroupWide() || v.hasExactly(r.Group) {
 		return nil
 	}
@@ -72,9 +72,9 @@ func (w *writtenPartitions) sorted() []placement.PartitionID { return slices.Sor
 
 // newerInRange is newerInPartition for all partitions of a range. Replicas may search different ones, but find the
 // same document.
-func (a *applier) younger(participant placement.PartitionID, r *txn.Range, examined *int) (id string, found bool, err error) {
+func (a *applier) newerInRange(participant placement.PartitionID, r *txn.Range, examined *int) (id string, found bool, err error) {
 	if !r.IsGroupWide() && r.Filter == "" {
-		return a.youngerIn(participant, r)
+		return a.newerInPartition(participant, r)
 	}
 	partitions := []placement.PartitionID{participant}
 	if r.IsGroupWide() {
@@ -88,7 +88,7 @@ func (a *applier) younger(participant placement.PartitionID, r *txn.Range, exami
 		return versionSource{a.m.group, reader, a.docs, examined}.changedMatch(partitions, newFilteredRange(r))
 	}
 	for i := 0; i < len(partitions) && !found && err == nil; i++ {
-		id, found, err = a.youngerIn(partitions[i], r)
+		id, found, err = a.newerInPartition(partitions[i], r)
 	}
 	return id, found, err
 }
@@ -106,7 +106,7 @@ func (a *applier) writtenIn(r *txn.Range) []placement.PartitionID {
 }
 
 // changedPartitions returns the partitions in which a participant's range may have been written since it was read.
-func (m *Machine) suspects(p placement.PartitionID, r *txn.Range) ([]placement.PartitionID, error) {
+func (m *Machine) changedPartitions(p placement.PartitionID, r *txn.Range) ([]placement.PartitionID, error) {
 	if !r.IsGroupWide() {
 		if start, end := rangeSpan(m.group, p, r); m.written.untouched(start, end, r.At) {
 			return nil, nil
@@ -118,7 +118,7 @@ func (m *Machine) suspects(p placement.PartitionID, r *txn.Range) ([]placement.P
 	v := m.view.Load()
 	switch {
 	case !v.hasExactly(r.Group):
-		return nil, refuse(api.CodeStaleEpoch, "the collection "+movedDetail)
+		return nil, newError(api.CodeStaleEpoch, "the collection "+movedDetail)
 	case known:
 		return written.sorted(), nil
 	}
@@ -131,7 +131,7 @@ func (m *Machine) verifyRange(reader *mvcc.Reader, participant placement.Partiti
 	if r.At < m.view.Load().horizons.Get(r.Collection) {
 		return tooOld(r), nil
 	}
-	partitions, err := m.suspects(participant, r)
+	partitions, err := m.changedPartitions(participant, r)
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +144,7 @@ func (m *Machine) verifyRange(reader *mvcc.Reader, participant placement.Partiti
 	}
 	for _, p := range partitions {
 		start, end := rangeSpan(m.group, p, r)
-		key, err := reader.Younger(start, end, r.At)
+		key, err := reader.FirstNewer(start, end, r.At)
 		if err != nil {
 			return nil, err
 		}

@@ -14,7 +14,7 @@ const scannedPartitions = 7
 
 // scanOf is the part of a transaction that has just scanned the IDs with a prefix.
 func (r *spreadReplica) scanOf(prefix string) txn.Part {
-	share := txn.Share{Epoch: 1, Partitions: scannedPartitions}
+	share := txn.GroupPartitions{Epoch: 1, Partitions: scannedPartitions}
 	return txn.Part{Ranges: []txn.Range{{Collection: 1, Prefix: prefix, At: r.Clock(), Group: share}}}
 }
 
@@ -27,7 +27,7 @@ func (r *spreadReplica) last(commands ...Command) *Result {
 func (r *spreadReplica) preparing(p placement.PartitionID, epoch placement.Epoch, part txn.Part) Command {
 	r.requests++
 	id := txn.ID(request(r.requests, r.requests))
-	return Command{Txn: &Txn{ID: id, Partition: p, Epoch: epoch, Prepare: &Prepare{Home: 99, Deadline: hlc.Max, Part: part}}}
+	return Command{Txn: &Txn{ID: id, Partition: p, Epoch: epoch, Prepare: &Prepare{CoordinatorPartition: 99, Deadline: hlc.Max, Part: part}}}
 }
 
 func (r *spreadReplica) abort(c Command) {
@@ -57,7 +57,7 @@ func TestGroupRangeValidation(t *testing.T) {
 		}
 		vote := r.last(entry...).Txn
 		conflict, err := r.Verify([]PartitionPart{{0, part}}, 1)
-		if want := id == "a1"; err != nil || (vote.State == txn.Refused) != want || (conflict != nil) != want {
+		if want := id == "a1"; err != nil || (vote.State == txn.VotedNo) != want || (conflict != nil) != want {
 			t.Fatalf("turn %d, a write of %s: %+v, %+v, %v", turn, id, vote, conflict, err)
 		}
 		r.abort(prepare)
@@ -69,7 +69,7 @@ func TestGroupRangeLocks(t *testing.T) {
 	write := txn.Write{Collection: 1, ID: "a1", Ops: []txn.Op{{Op: api.OpPut, Body: body(t, `{}`)}}}
 	writer := r.preparing(3, 1, txn.Part{Writes: []txn.Write{write}})
 	r.do(writer)
-	if vote := r.last(r.preparing(0, 1, r.scanOf("a"))).Txn; vote.State != txn.Refused {
+	if vote := r.last(r.preparing(0, 1, r.scanOf("a"))).Txn; vote.State != txn.VotedNo {
 		t.Errorf("a scan beside an intent is %v", vote.State)
 	}
 	r.abort(writer)
@@ -97,7 +97,7 @@ func TestGroupRangeBesideMoves(t *testing.T) {
 		if e := r.last(r.preparing(0, 1, r.scanOf(""))).Wire.Error; e == nil || e.Code != api.CodeStaleEpoch {
 			t.Fatalf("with other partitions, a gateway with the old map gets %v", e)
 		}
-		if vote := r.last(r.preparing(0, 2, r.scanOf(""))).Txn; vote.State != txn.Refused {
+		if vote := r.last(r.preparing(0, 2, r.scanOf(""))).Txn; vote.State != txn.VotedNo {
 			t.Fatalf("with other partitions, the vote is %v", vote.State)
 		}
 		if _, err := r.Verify([]PartitionPart{{0, r.scanOf("")}}, 1); err == nil {

@@ -35,7 +35,7 @@ func pendingIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body do
 
 // pendingTimes describes the version of an intent that commits at or after a timestamp.
 func pendingTimes(n *txn.Intent, earliest hlc.Timestamp) index.Pending {
-	return index.Pending{Created: n.Created, Earliest: earliest - min(earliest, hlc.Timestamp(n.Lead))}
+	return index.Pending{Created: n.Created, Earliest: earliest - min(earliest, hlc.Timestamp(n.CreatedOffset))}
 }
 
 func anyKeyIn(r *txn.Range, keys *index.Keys) bool {
@@ -50,7 +50,7 @@ func searchedIndex(v *view, r *txn.Range) (*groupIndex, *txn.Conflict) {
 	if x == nil || !x.built || x.traits&^index.Traits(r.Traits) != 0 {
 		return nil, &txn.Conflict{Code: api.CodeTxnConflict, Collection: r.Collection, Range: true, Detail: "was searched by an index that has changed since"}
 	}
-	if r.At <= v.shifted && v.shifted != 0 && !mutant.On(mutant.MoveBesideSearch) {
+	if r.At <= v.ownershipChanged && v.ownershipChanged != 0 && !mutant.On(mutant.MoveBesideSearch) {
 		return nil, &txn.Conflict{Code: api.CodeTxnConflict, Collection: r.Collection, Range: true, Detail: "was searched by an index before a partition changed its shard group"}
 	}
 	return x, nil
@@ -83,7 +83,7 @@ func (m *Machine) searchChanged(v *view, rows func() (*mvcc.Reader, error), r *t
 	if err != nil {
 		return nil, err
 	}
-	entry, err := reader.Younger(start, end, r.At)
+	entry, err := reader.FirstNewer(start, end, r.At)
 	if entry == nil || err != nil || mutant.On(mutant.SearchesUnvalidated) {
 		return nil, err
 	}
@@ -100,27 +100,27 @@ func (a *applier) validateSearch(r *txn.Range, self txn.ID) (*txn.Conflict, erro
 		return no, nil
 	}
 	if h, id, err := a.writerIn(x, r, self); h != nil || err != nil {
-		return heldBy(h, r.Collection, id), err
+		return lockConflict(h, r.Collection, id), err
 	}
-	if start, end := searchSpan(a.m.group, r); a.written.younger(start, end, r.At) && !mutant.On(mutant.SearchesUnvalidated) {
+	if start, end := searchSpan(a.m.group, r); a.written.hasNewer(start, end, r.At) && !mutant.On(mutant.SearchesUnvalidated) {
 		return searchConflict(r), nil
 	}
 	return a.m.searchChanged(a.view, a.read, r)
 }
 
 // writerIn returns another transaction whose intent adds or removes a key in the range, and the ID of that document.
-func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, string, error) {
-	for _, h := range a.m.held.otherWriters(self) {
+func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*preparedTxn, string, error) {
+	for _, h := range a.m.txns.otherWriters(self) {
 		for i := range h.rec.Intents {
 			n := &h.rec.Intents[i]
-			if n.Collection != r.Collection || n.Nothing {
+			if n.Collection != r.Collection || n.LockOnly {
 				continue
 			}
-			if pendingIn(x, r, &a.room.now, n.ID, n.Body, pendingTimes(n, h.rec.At)) {
+			if pendingIn(x, r, &a.indexKeys.now, n.ID, n.Body, pendingTimes(n, h.rec.At)) {
 				return h, n.ID, nil
 			}
 			old, err := a.storedRow(h.partition, n.Collection, n.ID)
-			if err != nil || keyedIn(x, r, &a.room.old, n.ID, old.Body, timesOf(&old)) {
+			if err != nil || keyedIn(x, r, &a.indexKeys.old, n.ID, old.Body, timesOf(&old)) {
 				return h, n.ID, err
 			}
 		}
@@ -130,13 +130,13 @@ func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, str
 
 // otherWriters returns the other transactions with intents. They are sorted, so that every replica reports the same
 // one.
-func (t *lockTable) otherWriters(self txn.ID) (others []*held) {
+func (t *lockTable) otherWriters(self txn.ID) (others []*preparedTxn) {
 	for _, h := range t.prepared {
 		if h.id != self && len(h.rec.Intents) > 0 {
 			others = append(others, h)
 		}
 	}
-	slices.SortFunc(others, func(a, b *held) int { return a.txnKey.compare(b.txnKey) })
+	slices.SortFunc(others, func(a, b *preparedTxn) int { return a.txnKey.compare(b.txnKey) })
 	return others
 }
 
@@ -151,23 +151,23 @@ func (a *applier) storedRow(p placement.PartitionID, c placement.CollectionID, i
 // indexLockHolder returns another prepared transaction that blocks a write of the document at a.key, or nil. That
 // transaction has locked an index range in which the document has an old or a new key, or a filter that the document
 // satisfies.
-func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next doc.Raw, times index.Pending, self txn.ID) (*held, error) {
+func (a *applier) indexLockHolder(c placement.CollectionID, id string, was *prior, next doc.Raw, times index.Pending, self txn.ID) (*preparedTxn, error) {
 	if mutant.On(mutant.SearchesUnlocked) {
 		return nil, nil
 	}
 	var old doc.Raw
-	looked := a.m.held.hasFilters(c)
+	looked := a.m.txns.hasFilters(c)
 	if looked {
 		var err error
 		old, err = a.bodyBefore(was)
 		if err != nil {
 			return nil, err
 		}
-		if h := a.m.held.filterHolder(c, id, self, old, next); h != nil {
+		if h := a.m.txns.filterHolder(c, id, self, old, next); h != nil {
 			return h, nil
 		}
 	}
-	for _, h := range a.m.held.ranged {
+	for _, h := range a.m.txns.ranged {
 		for i := 0; h.id != self && i < len(h.rec.Ranges); i++ {
 			r := &h.rec.Ranges[i]
 			if r.Index == 0 || r.Collection != c {
@@ -189,7 +189,8 @@ func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next
 				}
 				looked = true
 			}
-			if keyedIn(x, r, &a.room.old, id, old, was.times) || pendingIn(x, r, &a.room.now, id, next, times) {
+			if keyedIn(x, r, &a.indexKeys.old, id, old, was.times) ||
+				pendingIn(x, r, &a.indexKeys.now, id, next, times) {
 				return h, nil
 			}
 		}
@@ -198,8 +199,8 @@ func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next
 }
 
 // indexLockHolderOf is indexLockHolder for a transaction's write.
-func (a *applier) searcherOf(p placement.PartitionID, n *txn.Intent, self txn.ID) (*held, error) {
-	if len(a.m.held.ranged) == 0 {
+func (a *applier) indexLockHolderOf(p placement.PartitionID, n *txn.Intent, self txn.ID) (*preparedTxn, error) {
+	if len(a.m.txns.ranged) == 0 {
 		return nil, nil
 	}
 	old, err := a.storedRow(p, n.Collection, n.ID)
@@ -210,24 +211,24 @@ func (a *applier) searcherOf(p placement.PartitionID, n *txn.Intent, self txn.ID
 	if n.Created != 0 && a.level() < placement.Level5 { // these levels ignore a restored creation timestamp
 		times.Created = old.Created
 	}
-	return a.searcher(n.Collection, n.ID, &prior{live: len(old.Body) > 0, body: old.Body, times: timesOf(&old)}, n.Body, times, self)
+	return a.indexLockHolder(n.Collection, n.ID, &prior{live: len(old.Body) > 0, body: old.Body, times: timesOf(&old)}, n.Body, times, self)
 }
 
 // lockedRejection returns the rejection of a single write that h blocks, or nil if h is nil.
-func heldRefusal(h *held) *refusal {
+func lockedRejection(h *preparedTxn) *writeRejection {
 	if h == nil {
 		return nil
 	}
-	return &refusal{code: api.CodeLocked, rival: h.id}
+	return &writeRejection{code: api.CodeLocked, holder: h.id}
 }
 
 // IndexReadSets returns a ReadSet for each index range that a transaction has scanned. Machine.ConflictingIntents
 // finds the transactions that would change it.
-func Searches(parts []PartitionPart) (out []*Seen) {
+func IndexReadSets(parts []PartitionPart) (out []*ReadSet) {
 	for i := range parts {
 		for j := range parts[i].Part.Ranges {
 			if r := &parts[i].Part.Ranges[j]; r.Index != 0 {
-				s := &Seen{Collection: r.Collection, indexes: []seenIndex{{r.Index, index.Traits(r.Traits)}}}
+				s := &ReadSet{Collection: r.Collection, indexes: []scannedIndex{{r.Index, index.Traits(r.Traits)}}}
 				s.addSpan(searchSpan(0, r))
 				out = append(out, s)
 			}

@@ -39,7 +39,7 @@ func TestSearches(t *testing.T) {
 	do(Command{BuildIndex: r.NextBuild()})
 	from, _ := index.Compared(index.GreaterOrEqual, doc.AppendInt(nil, 1))
 	to, _ := index.Compared(index.LessOrEqual, doc.AppendInt(nil, 3))
-	in := index.Both(from, to)
+	in := index.Intersect(from, to)
 	number := byte(0)
 	// begin is a transaction that searches now; step is one of its steps, at the other partition.
 	begin := func() (step func(set func(*Txn)) txn.State, part txn.Part) {
@@ -53,7 +53,7 @@ func TestSearches(t *testing.T) {
 		}, part
 	}
 	prepare := func(part txn.Part) func(*Txn) {
-		return func(x *Txn) { x.Prepare = &Prepare{Home: 9, Deadline: hlc.Max, Part: part} }
+		return func(x *Txn) { x.Prepare = &Prepare{CoordinatorPartition: 9, Deadline: hlc.Max, Part: part} }
 	}
 	abort := func(x *Txn) { x.Resolve = &Resolve{} }
 
@@ -62,12 +62,12 @@ func TestSearches(t *testing.T) {
 		state        txn.State
 	}{
 		{"new", `{"n":9}`, txn.Prepared},
-		{"new", `{"n":2}`, txn.Refused},
-		{"new", `{"n":9}`, txn.Refused},
+		{"new", `{"n":2}`, txn.VotedNo},
+		{"new", `{"n":9}`, txn.VotedNo},
 		{"new", `{"n":8,"x":1}`, txn.Prepared},
 		{"new", ``, txn.Prepared},
-		{"new", `{"n":3}`, txn.Refused},
-		{"new", ``, txn.Refused},
+		{"new", `{"n":3}`, txn.VotedNo},
+		{"new", ``, txn.VotedNo},
 	} {
 		step, part := begin()
 		if code := put(tc.id, tc.document); code != api.CodeOK {
@@ -99,7 +99,7 @@ func TestSearches(t *testing.T) {
 	// Another transaction may neither write there, nor search where one is about to write.
 	other, _ := begin()
 	write := txn.Part{Writes: []txn.Write{{Collection: 1, ID: "new", Ops: []txn.Op{{Op: api.OpPut, Body: body(t, `{"n":2}`)}}}}}
-	if state := other(prepare(write)); state != txn.Refused {
+	if state := other(prepare(write)); state != txn.VotedNo {
 		t.Errorf("another transaction writes where one has searched: %v", state)
 	}
 	step(abort)
@@ -108,7 +108,7 @@ func TestSearches(t *testing.T) {
 		t.Error(state)
 	}
 	searcher, part := begin()
-	if state := searcher(prepare(part)); state != txn.Refused {
+	if state := searcher(prepare(part)); state != txn.VotedNo {
 		t.Errorf("a transaction has searched where another is about to write: %v", state)
 	}
 	r.verify()
@@ -133,7 +133,7 @@ func TestSearchOfDroppedIndex(t *testing.T) {
 		in, _ := index.Compared(index.GreaterOrEqual, doc.AppendInt(nil, 1))
 		search := txn.Range{Collection: 1, Index: 1, From: string(in.From), To: string(in.To), At: r.Clock()}
 		id := txn.ID{Time: 10, Random: [16]byte{1, 15: 1}}
-		prepare := &Prepare{Home: 9, Deadline: hlc.Max, Part: txn.Part{Ranges: []txn.Range{search}}}
+		prepare := &Prepare{CoordinatorPartition: 9, Deadline: hlc.Max, Part: txn.Part{Ranges: []txn.Range{search}}}
 		vote := apply(Command{Txn: &Txn{ID: id, Partition: 2, Epoch: 1, Prepare: prepare}}).Txn.State
 		if vote != txn.Prepared || !isLocked(1, "phantom") {
 			t.Fatalf("the search is %v, and has no lock", vote)

@@ -22,18 +22,18 @@ type Command struct {
 	// commands that write, so no two effects of a group share a timestamp.
 	Time hlc.Timestamp
 
-	Write   *Write
-	Own     *Own
-	Ceiling *Ceiling
-	Horizon *Horizon
-	Moment  *Moment
-	Collect *Collect
-	Drop    *Drop
-	Digest  *Digest
-	Mark    *Mark
-	Promise *Promise
-	Txn     *Txn
-	Raise   *Raise
+	Write          *Write
+	Own            *Own
+	Ceiling        *Ceiling
+	Horizon        *Horizon
+	TimeMarker     *TimeMarker
+	Collect        *Collect
+	Drop           *Drop
+	Digest         *Digest
+	Mark           *Mark
+	CloseTimestamp *CloseTimestamp
+	Txn            *Txn
+	Raise          *Raise
 
 	Lease    *Lease
 	EndLease *EndLease
@@ -117,7 +117,7 @@ type Ceiling struct{ To hlc.Timestamp }
 //
 // A transaction that has already prepared can still commit at or below a closed timestamp. A reader must therefore
 // resolve the intents that it overlaps (Machine.Intents).
-type Promise struct {
+type CloseTimestamp struct {
 	To         hlc.Timestamp
 	Epoch      placement.Epoch
 	Partitions []placement.PartitionID
@@ -163,8 +163,8 @@ type Collect struct {
 
 // Drop removes a collection's documents, history and counts. Later writes to its ID are rejected.
 type Drop struct {
-	Collection placement.CollectionID
-	Unheld     bool // remove the versions despite history leases, as for a key vault
+	Collection   placement.CollectionID
+	IgnoreLeases bool // remove the versions despite history leases, as for a key vault
 }
 
 // Digest carries the leader's digest at an earlier index. A replica that had
@@ -198,9 +198,9 @@ type Result struct {
 	Detail string
 	// Txn is the response to a Txn. It is nil if Wire.Error is set. The command then had no effect, and may be
 	// retried later or at another group.
-	Txn *txn.Answer
+	Txn *txn.Response
 	// Holder is the transaction whose lock blocked a Write (api.CodeLocked).
-	Rival txn.ID
+	Holder txn.ID
 	// Clock is the group clock at a Drop, or at a SetIndexes with a bound. After a Drop, no change of the collection
 	// is later.
 	Clock hlc.Timestamp

@@ -34,8 +34,8 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 	}
 	for i := range part.Reads {
 		r := &part.Reads[i]
-		if h := a.m.held.intentOn(p, r.Collection, r.ID, self); h != nil {
-			return heldBy(h, r.Collection, r.ID), nil
+		if h := a.m.txns.intentOn(p, r.Collection, r.ID, self); h != nil {
+			return lockConflict(h, r.Collection, r.ID), nil
 		}
 		if no := a.notDropped(r.Collection); no != nil {
 			return no, nil
@@ -61,11 +61,11 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 			}
 			continue
 		}
-		if no := cmp.Or(a.view.staleEntries(r, epoch), a.view.otherShare(r)); no != nil {
+		if no := cmp.Or(a.view.staleEntries(r, epoch), a.view.checkGroupPartitions(r)); no != nil {
 			return no, nil
 		}
 		if h, id, err := a.writerInRange(p, r, self); h != nil || err != nil {
-			return heldBy(h, r.Collection, id), err
+			return lockConflict(h, r.Collection, id), err
 		}
 		if no := a.notDropped(r.Collection); no != nil {
 			return no, nil
@@ -73,7 +73,7 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 		if r.At < a.view.horizons.Get(r.Collection) {
 			return tooOld(r), nil
 		}
-		id, found, err := a.younger(p, r, &examined)
+		id, found, err := a.newerInRange(p, r, &examined)
 		if err != nil {
 			return nil, err
 		}
@@ -83,8 +83,8 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 	}
 	for i := range part.Writes {
 		w := &part.Writes[i]
-		if h := a.m.held.blocksOther(p, w.Collection, w.ID, self); h != nil && !mutant.On(mutant.LocksUnlooked) {
-			return heldBy(h, w.Collection, w.ID), nil
+		if h := a.m.txns.blocksOther(p, w.Collection, w.ID, self); h != nil && !mutant.On(mutant.LocksUnlooked) {
+			return lockConflict(h, w.Collection, w.ID), nil
 		}
 		if _, ofIndex := unique.OfIndex(w.Collection); ofIndex && a.view.isDropped(w.Collection) {
 			if !slices.ContainsFunc(w.Ops, func(o txn.Op) bool { return o.Op == api.OpInsert }) {
@@ -104,11 +104,11 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 	return nil, nil
 }
 
-func heldBy(h *held, c placement.CollectionID, id string) *txn.Conflict {
+func lockConflict(h *preparedTxn, c placement.CollectionID, id string) *txn.Conflict {
 	if h == nil {
 		return nil
 	}
-	return &txn.Conflict{Code: api.CodeTxnConflict, Collection: c, ID: id, Rival: h.id}
+	return &txn.Conflict{Code: api.CodeTxnConflict, Collection: c, ID: id, Holder: h.id}
 }
 
 // differs returns a conflict if a document has changed since it was read.
@@ -169,7 +169,7 @@ func rangeSpan(g placement.GroupID, p placement.PartitionID, r *txn.Range) (star
 
 // newerInPartition finds a document of the range that was written after the range was read. It searches the stored
 // rows and the batch.
-func (a *applier) youngerIn(p placement.PartitionID, r *txn.Range) (id string, found bool, err error) {
+func (a *applier) newerInPartition(p placement.PartitionID, r *txn.Range) (id string, found bool, err error) {
 	start, end := rangeSpan(a.m.group, p, r)
 	var first []byte
 	if single(r) {
@@ -184,7 +184,7 @@ func (a *applier) youngerIn(p placement.PartitionID, r *txn.Range) (id string, f
 		}
 		first = bytes.Clone(first)
 	}
-	stored, err := a.storedYounger(start, end, r.At)
+	stored, err := a.storedNewer(start, end, r.At)
 	if err != nil {
 		return "", false, err
 	}
@@ -200,7 +200,7 @@ func (a *applier) youngerIn(p placement.PartitionID, r *txn.Range) (id string, f
 
 // storedNewer is mvcc.Reader.FirstNewer on the state before the batch. The list of written rows usually saves the
 // scan, but it lacks the documents of a partition that has arrived in this batch.
-func (a *applier) storedYounger(start, end []byte, at hlc.Timestamp) (key []byte, err error) {
+func (a *applier) storedNewer(start, end []byte, at hlc.Timestamp) (key []byte, err error) {
 	if !a.moved && a.m.written.untouched(start, end, at) {
 		return nil, nil
 	}
@@ -208,7 +208,7 @@ func (a *applier) storedYounger(start, end []byte, at hlc.Timestamp) (key []byte
 	if err != nil {
 		return nil, err
 	}
-	return reader.Younger(start, end, at)
+	return reader.FirstNewer(start, end, at)
 }
 
 // intents evaluates the writes of a part at ts. It returns a conflict for the first write that fails.
@@ -233,10 +233,10 @@ func (a *applier) intents(p placement.PartitionID, part *txn.Part, ts hlc.Timest
 		if no != nil || err != nil {
 			return nil, no, err
 		}
-		if h, err := a.searcherOf(p, &n, self); h != nil || err != nil {
-			return nil, heldBy(h, w.Collection, w.ID), err
+		if h, err := a.indexLockHolderOf(p, &n, self); h != nil || err != nil {
+			return nil, lockConflict(h, w.Collection, w.ID), err
 		}
-		if a.makes(len(n.Body)); a.made-a.madeBefore > maxMade {
+		if a.addDerived(len(n.Body)); a.derivedBytes-a.derivedBefore > maxDerivedBytes {
 			return nil, &txn.Conflict{Code: api.CodeDocumentTooLarge, Collection: w.Collection, ID: w.ID, Detail: tooMuchDetail}, nil
 		}
 		out = append(out, n)
@@ -244,38 +244,38 @@ func (a *applier) intents(p placement.PartitionID, part *txn.Part, ts hlc.Timest
 	return out, nil, nil
 }
 
-var tooMuchDetail = fmt.Sprintf("the documents that the transaction writes have more than %d MiB together (split it)", maxMade>>20)
+var tooMuchDetail = fmt.Sprintf("the documents that the transaction writes have more than %d MiB together (split it)", maxDerivedBytes>>20)
 
 func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts hlc.Timestamp) (txn.Intent, *txn.Conflict, error) {
-	n := txn.Intent{Collection: w.Collection, ID: w.ID, Lead: w.Lead}
-	refuse := func(code api.Code, version uint64, detail string) (txn.Intent, *txn.Conflict, error) {
-		return n, &txn.Conflict{Code: code, Collection: w.Collection, ID: w.ID, Version: version, Detail: KeptDetail(detail)}, nil
+	n := txn.Intent{Collection: w.Collection, ID: w.ID, CreatedOffset: w.CreatedOffset}
+	reject := func(code api.Code, version uint64, detail string) (txn.Intent, *txn.Conflict, error) {
+		return n, &txn.Conflict{Code: code, Collection: w.Collection, ID: w.ID, Version: version, Detail: TruncateDetail(detail)}, nil
 	}
 	if bad := checkID(w.ID, a.level()); bad != "" {
-		return refuse(api.CodeBadID, 0, bad)
+		return reject(api.CodeBadID, 0, bad)
 	}
-	look := api.OpPut
+	readOp := api.OpPut
 	_, ofIndex := unique.OfIndex(w.Collection)
 	if ofIndex && a.view.isDropped(w.Collection) {
-		n.Nothing = true // see validate; the index's entries may stay stored until the batch is committed
+		n.LockOnly = true // see validate; the index's entries may stay stored until the batch is committed
 		return n, nil, nil
 	}
 	if ofIndex {
-		look = api.OpUpdate // the body is needed: it names the entry's holder
+		readOp = api.OpUpdate // the body is needed: it names the entry's holder
 	}
 	for i := range w.Ops {
 		if op := w.Ops[i].Op; op == api.OpUpdate || op == api.OpUpsert {
-			look = op
+			readOp = op
 		}
 	}
 	a.key = mvcc.AppendDocument(a.key[:0], a.m.group, p, w.Collection, w.ID)
 	before, inBatch := a.docs[string(a.key)]
-	current, found, _, err := a.current(look, before, inBatch)
+	current, found, _, err := a.current(readOp, before, inBatch)
 	if err != nil {
 		return n, nil, err
 	}
 	if !found {
-		current.Version = a.goneVersion(countKey{p, w.Collection})
+		current.Version = a.collectedVersion(countKey{p, w.Collection})
 		a.noteAbsent()
 	}
 	lim := limits(w.MaxBytes, a.level())
@@ -288,7 +288,7 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts
 	how, recorded := txn.Provenance{Label: label}, a.level() >= placement.Level4 && !unique.IsEntries(w.Collection)
 	for i := range w.Ops {
 		o := &w.Ops[i]
-		if ofIndex && heldAlready(o, live, body) {
+		if ofIndex && isEntryNoop(o, live, body) {
 			continue
 		}
 		done++
@@ -297,12 +297,12 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts
 				no, err := a.notUnique(p, w, no)
 				return n, no, err
 			}
-			return refuse(no.code, no.version, no.detail)
+			return reject(no.code, no.version, no.detail)
 		}
 		switch o.Op {
 		case api.OpPut, api.OpInsert:
 			if len(o.Body) == 0 {
-				return refuse(api.CodeBadDocument, 0, "a write without a document")
+				return reject(api.CodeBadDocument, 0, "a write without a document")
 			}
 			body = o.Body
 		case api.OpUpdate, api.OpUpsert:
@@ -312,7 +312,7 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts
 			}
 			changed, no := evaluate(old, o.Body, ts, lim)
 			if no != nil {
-				return refuse(no.code, no.version, no.detail)
+				return reject(no.code, no.version, no.detail)
 			}
 			body = changed
 		}
@@ -324,21 +324,21 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts
 		}
 		version = current.Version + 1
 		if no := oversize(body, lim.MaxBytes); no != nil {
-			return refuse(no.code, 0, no.detail)
+			return reject(no.code, 0, no.detail)
 		}
 	}
 	if done == 0 {
-		return txn.Intent{Collection: w.Collection, ID: w.ID, Nothing: true}, nil, nil
+		return txn.Intent{Collection: w.Collection, ID: w.ID, LockOnly: true}, nil, nil
 	}
 	if why := a.misfit(w.Collection, w.ID, body); why != "" {
-		return refuse(api.CodeWriteRejected, 0, why)
+		return reject(api.CodeWriteRejected, 0, why)
 	}
 	n.Version, n.Body, n.Event = current.Version+1, body, w.Ops[len(w.Ops)-1].Event
 	if o := &w.Ops[len(w.Ops)-1]; o.RestoreCreatedAt != 0 {
 		n.Version, n.Created = max(n.Version, o.RestoreVersion), min(hlc.Timestamp(o.RestoreCreatedAt), ts)
 	}
 	n.Deleted = !live
-	if n.Nothing = !live && !was; n.Nothing {
+	if n.LockOnly = !live && !was; n.LockOnly {
 		n.Version, n.Deleted = 0, false
 	} else if recorded {
 		n.Provenance = how.Append(nil)
@@ -349,13 +349,13 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts
 // isEntryNoop reports whether an operation on a unique index entry has no effect: it inserts an entry that the
 // document already has, or deletes one that it does not have. Both happen during the index build, which creates the
 // entries in document order.
-func heldAlready(o *txn.Op, live bool, body []byte) bool {
+func isEntryNoop(o *txn.Op, live bool, body []byte) bool {
 	same := live && bytes.Equal(body, o.Body)
 	return o.Op != api.OpDelete && same || o.Op == api.OpDelete && !same
 }
 
 // notUnique converts the rejected write of a unique index entry into a conflict.
-func (a *applier) notUnique(p placement.PartitionID, w *txn.Write, no *refusal) (*txn.Conflict, error) {
+func (a *applier) notUnique(p placement.PartitionID, w *txn.Write, no *writeRejection) (*txn.Conflict, error) {
 	c := &txn.Conflict{Code: api.CodeDuplicateValue, Collection: w.Collection, ID: w.ID}
 	if no.code != api.CodeAlreadyExists {
 		c.Code, c.Detail = api.CodeInternal, "a unique value of the document has no entry (run idb check)"
@@ -376,16 +376,16 @@ func (a *applier) notUnique(p placement.PartitionID, w *txn.Write, no *refusal) 
 
 // applyIntents writes intents as versions at the commit timestamp c. The documents cannot have changed since the
 // intents were evaluated: either they were locked, or this is the same command.
-func (a *applier) realise(p placement.PartitionID, by audit.By, intents []txn.Intent, c hlc.Timestamp) error {
+func (a *applier) applyIntents(p placement.PartitionID, by audit.By, intents []txn.Intent, c hlc.Timestamp) error {
 	for i := range intents {
 		n := &intents[i]
-		if n.Nothing {
+		if n.LockOnly {
 			continue
 		}
-		if a.view.isGone(n.Collection) || a.level() < placement.Level3 && a.view.isDropped(n.Collection) {
+		if a.view.isPurged(n.Collection) || a.level() < placement.Level3 && a.view.isDropped(n.Collection) {
 			continue // it was dropped since
 		}
-		if at, kept := a.view.kept[n.Collection]; kept && at < c {
+		if at, kept := a.view.retained[n.Collection]; kept && at < c {
 			if err := a.keepUntil(n.Collection, c); err != nil {
 				return err
 			}
@@ -404,7 +404,7 @@ func (a *applier) realise(p placement.PartitionID, by audit.By, intents []txn.In
 		}
 		next := mvcc.Row{Version: n.Version, Created: n.Created, Updated: c, Deleted: n.Deleted, Body: n.Body, Provenance: n.Provenance}
 		if next.Created == 0 {
-			next.Created = c - hlc.Timestamp(n.Lead)
+			next.Created = c - hlc.Timestamp(n.CreatedOffset)
 		}
 		if n.Event {
 			next.Body = api.StampEvent(next.Body, uint64(c))

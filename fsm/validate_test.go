@@ -16,7 +16,7 @@ func validateRange(t *testing.T, m *Machine, p placement.PartitionID, r txn.Rang
 	t.Helper()
 	a := applier{m: m}
 	start, end := rangeSpan(m.group, p, &r)
-	got, err := a.storedYounger(start, end, r.At)
+	got, err := a.storedNewer(start, end, r.At)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func validateRange(t *testing.T, m *Machine, p placement.PartitionID, r txn.Rang
 		t.Fatal(err)
 	}
 	defer reader.Close()
-	if want, err := reader.Younger(start, end, r.At); err != nil || !bytes.Equal(got, want) {
+	if want, err := reader.FirstNewer(start, end, r.At); err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("partition %d, %+v: %q has changed, but the rows say %q, %v", p, r, got, want, err)
 	}
 	return scanned

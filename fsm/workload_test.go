@@ -171,8 +171,8 @@ func (w *workload) entry(r *replica) Entry {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		for d := range r.departures {
-			fresh.departing.Store(d.p, d)
+		for d := range r.eachExport {
+			fresh.exports.Store(d.p, d)
 		}
 		if want := sweepAll(w.t, fresh, limits, keep); !slices.EqualFunc(g.keys(), want.keys(), bytes.Equal) {
 			w.t.Fatalf("entry %d: found %d versions of garbage, a machine that reads everything finds %d", w.index, g.Versions, want.Versions)
@@ -299,7 +299,7 @@ func (w *workload) txn(r *replica) Command {
 	}
 	answer, err := r.Decision(t.home, 1, t.id)
 	if err != nil { // a partition that is not owned
-		answer = txn.Answer{}
+		answer = txn.Response{}
 	}
 	switch n := w.rng.IntN(9); {
 	case answer.State == txn.Staged && n < 4:
@@ -313,10 +313,12 @@ func (w *workload) txn(r *replica) Command {
 			x.Poll = &Poll{Deny: n == 1, Raise: w.now + hlc.Timestamp(w.rng.IntN(9))}
 		}
 	case n == 8 && len(others) > 0:
-		x.Prepare = &Prepare{Participants: others, Home: t.home, Deadline: w.now + 20, Born: w.now, Part: t.parts[t.home]}
+		x.Prepare = &Prepare{Participants: others, CoordinatorPartition: t.home, Deadline: w.now + 20, FirstAttempt: w.now, Part: t.parts[t.home]}
 	case n < 3 && len(others) > 0:
 		x.Partition = others[w.rng.IntN(len(others))]
-		x.Prepare = &Prepare{Home: t.home, Deadline: w.now + 20, Born: w.now, Part: t.parts[x.Partition]}
+		x.Prepare = &Prepare{
+			CoordinatorPartition: t.home, Deadline: w.now + 20, FirstAttempt: w.now, Part: t.parts[x.Partition],
+		}
 	case n < 4 && len(others) == 0:
 		x.Commit = &Commit{}
 		x.Commit.Parts = append(x.Commit.Parts, PartitionPart{t.home, t.parts[t.home]})
@@ -328,7 +330,7 @@ func (w *workload) txn(r *replica) Command {
 	case n == 6 && answer.State == txn.Committed && prepared == 0:
 		x.Forget = &Forget{}
 	default:
-		x.Settle = &Settle{Abort: w.rng.IntN(3) == 0, Raise: w.now + hlc.Timestamp(w.rng.IntN(9))}
+		x.Push = &PushTxn{Abort: w.rng.IntN(3) == 0, Raise: w.now + hlc.Timestamp(w.rng.IntN(9))}
 	}
 	return Command{Time: w.now, Txn: x}
 }
@@ -390,7 +392,7 @@ func TestSameLogSameState(t *testing.T) {
 		}
 	}
 	t.Logf("transactions' answers: %v, single writes that met a lock: %d", met, locked)
-	for _, state := range []txn.State{txn.None, txn.Prepared, txn.Refused, txn.Done, txn.Committed, txn.Aborted} {
+	for _, state := range []txn.State{txn.None, txn.Prepared, txn.VotedNo, txn.Done, txn.Committed, txn.Aborted} {
 		if met[state] < testutil.Rounds(20, 10) {
 			t.Errorf("only %d answers were %s", met[state], state)
 		}

@@ -20,8 +20,8 @@ import (
 )
 
 // writeRejection is the reason for which a write has no effect. Most rejections are stored as results; see Write.
-type refusal struct {
-	rival   txn.ID // with CodeLocked, which is not stored
+type writeRejection struct {
+	holder  txn.ID // with CodeLocked, which is not stored
 	code    api.Code
 	version uint64
 	detail  string
@@ -31,34 +31,34 @@ type refusal struct {
 // even if its rows are equal.
 func (a *applier) write(c *Command, r *Result) error {
 	w := c.Write
-	remember, keepDoc, err := a.decide(c, r)
+	store, keepDoc, err := a.decide(c, r)
 	if err != nil {
 		return err
 	}
-	if !remember {
+	if !store {
 		var code api.Code
 		version := r.Wire.Version
 		if r.Wire.Error != nil {
 			code, version = r.Wire.Error.Code, r.Wire.Error.Version
 		}
-		a.fold(opAnswer, nil, uint64(code), version, r.Wire.Time, r.Wire.CreatedAt)
+		a.fold(opResult, nil, uint64(code), version, r.Wire.Time, r.Wire.CreatedAt)
 		return nil
 	}
-	return a.remember(&w.Item.RequestID, w.Partition, r, keepDoc)
+	return a.storeResult(&w.Item.RequestID, w.Partition, r, keepDoc)
 }
 
 // decide computes the result of a write and applies its effect. store reports whether the result must be stored for
 // retries, and keepDoc whether it must include the document.
-func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err error) {
+func (a *applier) decide(c *Command, r *Result) (store, keepDoc bool, err error) {
 	w := c.Write
 	no := func(code api.Code, version uint64, detail string) {
 		r.Wire.Error = &api.Error{Code: code, Version: version}
-		r.Detail = KeptDetail(detail)
+		r.Detail = TruncateDetail(detail)
 	}
 
 	// The following rejections are not stored. A retry either gets them again, or belongs to another group.
 	if !a.view.check(w.Partition, w.Epoch) {
-		no(api.CodeStaleEpoch, 0, a.view.why(a.m.group, w.Partition, w.Epoch))
+		no(api.CodeStaleEpoch, 0, a.view.notOwnedDetail(a.m.group, w.Partition, w.Epoch))
 		r.Wire.Error.Epoch = uint64(a.meta.epoch)
 		return false, false, nil
 	}
@@ -70,7 +70,7 @@ func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err err
 		no(api.CodeOutcomeExpired, 0, "the request ID is older than what is remembered")
 		return false, false, nil
 	}
-	if known, err := a.known(w, r); err != nil || known {
+	if known, err := a.replayResult(w, r); err != nil || known {
 		return false, false, err
 	}
 	if a.view.isDropped(w.Collection) {
@@ -89,29 +89,29 @@ func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err err
 		return false, false, nil
 	}
 
-	if len(a.m.held.prepared) > 0 {
-		if h := a.m.held.blocks(w.Partition, w.Collection, w.Item.ID); h != nil {
+	if len(a.m.txns.prepared) > 0 {
+		if h := a.m.txns.blocks(w.Partition, w.Collection, w.Item.ID); h != nil {
 			// Not stored: a retry can succeed once the lock is released.
 			no(api.CodeLocked, 0, "")
-			r.Rival = h.id
+			r.Holder = h.id
 			return false, false, nil
 		}
 	}
 
 	bodyInRequest := w.Item.Op == api.OpPut || w.Item.Op == api.OpInsert
-	if !bodyInRequest && w.Item.Op != api.OpDelete && a.crowded() {
-		no(api.CodeUnavailable, 0, crowdedDetail)
+	if !bodyInRequest && w.Item.Op != api.OpDelete && a.overBudget() {
+		no(api.CodeUnavailable, 0, overBudgetDetail)
 		return false, false, nil
 	}
 
-	refused, err := a.effect(c, r)
+	rejected, err := a.effect(c, r)
 	if err != nil {
 		return false, false, err
 	}
-	if refused != nil {
-		no(refused.code, refused.version, refused.detail)
-		r.Rival = refused.rival
-		return refused.code != api.CodeLocked && refused.code != api.CodeTxnConflict, false, nil
+	if rejected != nil {
+		no(rejected.code, rejected.version, rejected.detail)
+		r.Holder = rejected.holder
+		return rejected.code != api.CodeLocked && rejected.code != api.CodeTxnConflict, false, nil
 	}
 	return true, !bodyInRequest, nil
 }
@@ -180,12 +180,12 @@ func (k *requestKey) partition() placement.PartitionID {
 func (k *requestKey) time() uint64 { return binary.BigEndian.Uint64(k[4:]) }
 
 // replayResult fills r with the stored result of an earlier attempt, and reports whether there is one.
-func (a *applier) known(w *Write, r *Result) (bool, error) {
-	answer, found, err := a.firstAnswer(w.Partition, &w.Item.RequestID, ofRequest)
+func (a *applier) replayResult(w *Write, r *Result) (bool, error) {
+	result, found, err := a.findResult(w.Partition, &w.Item.RequestID, ofRequest)
 	if err != nil || !found {
 		return false, err
 	}
-	if err := decodeAnswer(answer, r); err != nil {
+	if err := decodeResult(result, r); err != nil {
 		return false, err
 	}
 	if r.Wire.Error == nil && w.Item.ReturnDoc && (w.Item.Op == api.OpPut || w.Item.Op == api.OpInsert) {
@@ -195,15 +195,15 @@ func (a *applier) known(w *Write, r *Result) (bool, error) {
 }
 
 // findResult is lookupResult, but skips the search if the filter of recent requests excludes the ID.
-func (a *applier) firstAnswer(p placement.PartitionID, id *api.RequestID, of subject) ([]byte, bool, error) {
+func (a *applier) findResult(p placement.PartitionID, id *api.RequestID, of resultKind) ([]byte, bool, error) {
 	if a.m.requests.unseen(id) || mutant.On(mutant.RetryRuns) {
 		return nil, false, nil
 	}
-	return a.answerTo(p, id, of)
+	return a.lookupResult(p, id, of)
 }
 
 // effect applies a write to its document, or returns the rejection.
-func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
+func (a *applier) effect(c *Command, r *Result) (*writeRejection, error) {
 	w, item := c.Write, &c.Write.Item
 	a.key = mvcc.AppendDocument(a.key[:0], a.m.group, w.Partition, w.Collection, item.ID)
 	before, inBatch := a.docs[string(a.key)]
@@ -213,7 +213,7 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 	}
 	live := found && !current.Deleted
 	if w.Evaluated && differs(&txn.Read{At: w.Base}, &current, live) != nil && !mutant.On(mutant.BaseUnchecked) {
-		return &refusal{code: api.CodeTxnConflict}, nil
+		return &writeRejection{code: api.CodeTxnConflict}, nil
 	}
 	if no := conditions(item, live, current.Version); no != nil {
 		return no, nil
@@ -222,7 +222,7 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 	// Compute the new body before advancing the clock, so that a rejection consumes no timestamp.
 	lim := limits(w.MaxBytes, a.level())
 	if !found {
-		current.Version = a.goneVersion(countKey{w.Partition, w.Collection})
+		current.Version = a.collectedVersion(countKey{w.Partition, w.Collection})
 	}
 	next := mvcc.Row{Version: current.Version + 1, Deleted: item.Op == api.OpDelete}
 	if mutant.On(mutant.ApplyReadsClock) {
@@ -253,10 +253,10 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 		return no, nil
 	}
 	if why := a.misfit(w.Collection, item.ID, next.Body); why != "" {
-		return &refusal{code: api.CodeWriteRejected, detail: why}, nil
+		return &writeRejection{code: api.CodeWriteRejected, detail: why}, nil
 	}
 	if item.Op != api.OpPut && item.Op != api.OpInsert {
-		a.makes(len(next.Body))
+		a.addDerived(len(next.Body))
 	}
 
 	was := prior{found: found, live: live, size: size, times: timesOf(&current), pending: before, inBatch: inBatch, by: w.By}
@@ -269,11 +269,11 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 	} else if live {
 		times.Created = current.Created
 	}
-	if h, err := a.searcher(w.Collection, w.Item.ID, &was, next.Body, times, txn.ID{}); h != nil || err != nil {
-		return heldRefusal(h), err
+	if h, err := a.indexLockHolder(w.Collection, w.Item.ID, &was, next.Body, times, txn.ID{}); h != nil || err != nil {
+		return lockedRejection(h), err
 	}
 
-	ts, err = a.tick(c.Time)
+	ts, err = a.nextTimestamp(c.Time)
 	if err != nil {
 		return nil, err
 	}
@@ -305,11 +305,11 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 	return nil, nil
 }
 
-func oversize(body []byte, limit int) *refusal {
+func oversize(body []byte, limit int) *writeRejection {
 	if len(body) <= limit {
 		return nil
 	}
-	return &refusal{code: api.CodeDocumentTooLarge, detail: fmt.Sprintf("the document has %d bytes, at most %d are allowed", len(body), limit)}
+	return &writeRejection{code: api.CodeDocumentTooLarge, detail: fmt.Sprintf("the document has %d bytes, at most %d are allowed", len(body), limit)}
 }
 
 // prior describes the version that a new version supersedes.
@@ -338,15 +338,15 @@ func (a *applier) noteAbsent() {
 func (a *applier) install(k countKey, id string, next *mvcc.Row, was prior) error {
 	set := a.view.indexes.Get(k.collection)
 	if set != nil && !(was.txn && mutant.On(mutant.IndexTxnUnkept)) {
-		if err := a.keepIndexes(set, k, id, next, &was); err != nil {
+		if err := a.updateIndexes(set, k, id, next, &was); err != nil {
 			return err
 		}
 	}
 	n := a.countsOf(k)
 	if was.found && n.rows == n.docs {
-		a.ripe[k] = next.Updated // the first superseded version
+		a.garbageAt[k] = next.Updated // the first superseded version
 	} else if was.found && was.late {
-		a.ripe[k] = 0 // the last sweep may have recorded a later timestamp
+		a.garbageAt[k] = 0 // the last sweep may have recorded a later timestamp
 	}
 	n.rows++
 	if was.live && !(next.Deleted && mutant.On(mutant.DeleteCounted)) {
@@ -405,7 +405,7 @@ func (a *applier) current(op api.WriteOp, p pending, inBatch bool) (row mvcc.Row
 		}
 	}
 	// After a move, the cache of newest versions is stale until the batch is committed.
-	if a.m.newest.Kept() && !a.moved {
+	if a.m.newest.Enabled() && !a.moved {
 		if row, ok := a.m.newest.Get(a.key, 0, a.body); ok {
 			a.body = row.Body[:0]
 			return row, true, len(row.Body), nil
@@ -427,27 +427,27 @@ func (a *applier) current(op api.WriteOp, p pending, inBatch bool) (row mvcc.Row
 }
 
 // conditions returns the rejection of a write whose preconditions do not hold, or nil.
-func conditions(w *api.WriteItem, live bool, version uint64) *refusal {
+func conditions(w *api.WriteItem, live bool, version uint64) *writeRejection {
 	if !live {
 		switch {
 		case w.Op == api.OpUpdate || w.Op == api.OpDelete || w.Cond&api.CondPresent != 0:
-			return &refusal{code: api.CodeNotFound}
+			return &writeRejection{code: api.CodeNotFound}
 		case w.IfVersion != 0:
-			return &refusal{code: api.CodeVersionConflict, detail: "the document does not exist"}
+			return &writeRejection{code: api.CodeVersionConflict, detail: "the document does not exist"}
 		}
 		return nil
 	}
 	switch {
 	case w.Op == api.OpInsert || w.Cond&api.CondAbsent != 0:
-		return &refusal{code: api.CodeAlreadyExists, version: version}
+		return &writeRejection{code: api.CodeAlreadyExists, version: version}
 	case w.IfVersion != 0 && w.IfVersion != version && !mutant.On(mutant.VersionUnchecked):
-		return &refusal{code: api.CodeVersionConflict, version: version}
+		return &writeRejection{code: api.CodeVersionConflict, version: version}
 	}
 	return nil
 }
 
 // evaluate applies update operators to a body. A nil body creates a new document.
-func evaluate(body, operators []byte, now hlc.Timestamp, lim doc.Limits) ([]byte, *refusal) {
+func evaluate(body, operators []byte, now hlc.Timestamp, lim doc.Limits) ([]byte, *writeRejection) {
 	u, err := update.Parse(operators, lim.Form)
 	if err == nil {
 		var changed doc.Raw
@@ -456,18 +456,18 @@ func evaluate(body, operators []byte, now hlc.Timestamp, lim doc.Limits) ([]byte
 		}
 	}
 	if e, ok := errors.AsType[*update.Error](err); ok {
-		return nil, &refusal{code: e.Code, detail: e.Error()}
+		return nil, &writeRejection{code: e.Code, detail: e.Error()}
 	}
-	return nil, &refusal{code: api.CodeUpdateFailed, detail: err.Error()}
+	return nil, &writeRejection{code: api.CodeUpdateFailed, detail: err.Error()}
 }
 
 // restored returns the body of an old version. It searches the batch first, and then the stored rows.
-func (a *applier) restored(version, newest uint64, found bool, p pending) ([]byte, *refusal, error) {
+func (a *applier) restored(version, newest uint64, found bool, p pending) ([]byte, *writeRejection, error) {
 	if !found {
-		return nil, &refusal{code: api.CodeNotFound}, nil
+		return nil, &writeRejection{code: api.CodeNotFound}, nil
 	}
 	if version > newest {
-		return nil, &refusal{code: api.CodeVersionNotFound, version: newest}, nil
+		return nil, &writeRejection{code: api.CodeVersionNotFound, version: newest}, nil
 	}
 	var row mvcc.Row
 	hit := false
@@ -493,9 +493,11 @@ func (a *applier) restored(version, newest uint64, found bool, p pending) ([]byt
 	}
 	switch {
 	case !hit:
-		return nil, &refusal{code: api.CodeHistoryExpired, version: newest}, nil
+		return nil, &writeRejection{code: api.CodeHistoryExpired, version: newest}, nil
 	case row.Deleted:
-		return nil, &refusal{code: api.CodeVersionNotFound, version: newest, detail: "that version is a deletion"}, nil
+		return nil, &writeRejection{
+			code: api.CodeVersionNotFound, version: newest, detail: "that version is a deletion",
+		}, nil
 	}
 	return row.Body, nil, nil
 }

@@ -145,7 +145,7 @@ func (r *rowKeys) add(key []byte, at hlc.Timestamp) {
 }
 
 // hasNewer reports whether a row in [start, end) has a version after at. Both keys have the group.
-func (r *rowKeys) younger(start, end []byte, at hlc.Timestamp) bool {
+func (r *rowKeys) hasNewer(start, end []byte, at hlc.Timestamp) bool {
 	from := 0
 	for i, to := range r.ends {
 		if key := r.keys[from:to]; r.times[i] > at && bytes.Compare(key, start[groupBytes:]) >= 0 && bytes.Compare(key, end[groupBytes:]) < 0 {

@@ -79,8 +79,8 @@ var builtIn = api.BuiltInRoles()
 
 // Allowed reports whether a user has any of the permissions on all documents of a collection. An empty collection
 // name means the cluster.
-func (s *State) Allowed(u *User, rights api.Rights, collection string) bool {
-	for g := range s.grants(u, rights, collection) {
+func (s *State) Allowed(u *User, permissions api.Rights, collection string) bool {
+	for g := range s.grants(u, permissions, collection) {
 		if g.Prefix == "" {
 			return true
 		}
@@ -90,8 +90,8 @@ func (s *State) Allowed(u *User, rights api.Rights, collection string) bool {
 
 // Prefixes returns the ID prefixes of the documents on which a user has any of the permissions. It is for a user who
 // is not Allowed on the whole collection.
-func (s *State) Prefixes(u *User, rights api.Rights, collection string) (all []string) {
-	for g := range s.grants(u, rights, collection) {
+func (s *State) Prefixes(u *User, permissions api.Rights, collection string) (all []string) {
+	for g := range s.grants(u, permissions, collection) {
 		if slices.ContainsFunc(all, func(p string) bool { return strings.HasPrefix(g.Prefix, p) }) {
 			continue // covered by another prefix
 		}
@@ -112,9 +112,9 @@ func (s *State) AccessOf(u *User) *api.AccessReply {
 	return reply
 }
 
-func (s *State) grants(u *User, rights api.Rights, collection string) iter.Seq[*api.Grant] {
-	if rights&api.RightInsert != 0 {
-		rights |= api.RightWrite
+func (s *State) grants(u *User, permissions api.Rights, collection string) iter.Seq[*api.Grant] {
+	if permissions&api.RightInsert != 0 {
+		permissions |= api.RightWrite
 	}
 	return func(yield func(*api.Grant) bool) {
 		for _, name := range u.Roles {
@@ -127,7 +127,7 @@ func (s *State) grants(u *User, rights api.Rights, collection string) iter.Seq[*
 				if IsLinkCollection(collection) && (g.On != "*" || g.Prefix != "") {
 					continue
 				}
-				if g.Rights&rights != 0 && g.Covers(collection) && !yield(g) {
+				if g.Rights&permissions != 0 && g.Covers(collection) && !yield(g) {
 					return
 				}
 			}
@@ -137,7 +137,7 @@ func (s *State) grants(u *User, rights api.Rights, collection string) iter.Seq[*
 
 func (c *SetAccess) apply(s *State) *Result {
 	if s.Level < Level2 {
-		return refuse(api.CodeUnavailable, "there can be no users while some nodes run an older version (upgrade them, then retry)")
+		return reject(api.CodeUnavailable, "there can be no users while some nodes run an older version (upgrade them, then retry)")
 	}
 	// An older gateway can propose these, and older replicas reject them in this way.
 	if (c.isOfKey() || c.hasSignOn() || c.editsRoles()) && s.Level < Level4 {
@@ -190,9 +190,9 @@ func (s *State) createUser(c *SetAccess) *Result {
 	i, there := findUser(s.Users, c.User.Name)
 	switch {
 	case there:
-		return refuse(api.CodeAlreadyExists, "there is a user %s already (idb user password changes the password, idb user roles the roles)", c.User.Name)
+		return reject(api.CodeAlreadyExists, "there is a user %s already (idb user password changes the password, idb user roles the roles)", c.User.Name)
 	case len(s.Users) >= MaxUsers:
-		return refuse(api.CodeTooManyItems, "the cluster has %d users, which is the most", MaxUsers)
+		return reject(api.CodeTooManyItems, "the cluster has %d users, which is the most", MaxUsers)
 	}
 	return s.putUser(slices.Insert(slices.Clone(s.Users), i, User{c.User, c.Credentials}), i)
 }
@@ -204,7 +204,7 @@ func (s *State) changeUser(c *SetAccess) *Result {
 		return noUser(c.User.Name)
 	}
 	if s.isKey(c.User.Name) {
-		return refuse(api.CodeBadRequest, "%s is an API key, which cannot be changed (create another one, then revoke it)", c.User.Name)
+		return reject(api.CodeBadRequest, "%s is an API key, which cannot be changed (create another one, then revoke it)", c.User.Name)
 	}
 	users := slices.Clone(s.Users)
 	switch u := &users[i]; c.Change {
@@ -226,7 +226,7 @@ func (c *SetAccess) editsRoles() bool {
 }
 
 func noUser(name string) *Result {
-	return refuse(api.CodeNotFound, "there is no user %s (idb user list has all)", name)
+	return reject(api.CodeNotFound, "there is no user %s (idb user list has all)", name)
 }
 
 // putUser validates users[i], which is new or changed, and stores users.
@@ -243,21 +243,21 @@ func (s *State) badUser(u *User) *Result {
 	slices.Sort(u.Roles)
 	u.Roles = slices.Compact(u.Roles)
 	if len(u.Roles) > maxGrants {
-		return refuse(api.CodeTooManyItems, "a user has at most %d roles", maxGrants)
+		return reject(api.CodeTooManyItems, "a user has at most %d roles", maxGrants)
 	}
 	for _, name := range u.Roles {
 		if _, ok := s.Role(name); !ok {
-			return refuse(api.CodeNotFound, "there is no role %s (idb role list has all)", name)
+			return reject(api.CodeNotFound, "there is no role %s (idb role list has all)", name)
 		}
 	}
 	if !isValidSHA1(u.Credentials.SHA1) {
-		return refuse(api.CodeBadRequest, "the credentials of user %s are not those of SCRAM-SHA-1", u.Name)
+		return reject(api.CodeBadRequest, "the credentials of user %s are not those of SCRAM-SHA-1", u.Name)
 	}
 	if s.isKey(u.Name) {
 		return badKey(u)
 	}
 	if c := &u.Credentials; len(c.Salt) == 0 || len(c.Salt) > 64 || len(c.StoredKey) != 32 || len(c.ServerKey) != 32 || c.Iterations < 4096 || c.Iterations > 10_000_000 {
-		return refuse(api.CodeBadRequest, "the credentials of user %s are not those of %s", u.Name, api.LoginSCRAM)
+		return reject(api.CodeBadRequest, "the credentials of user %s are not those of %s", u.Name, api.LoginSCRAM)
 	}
 	return nil
 }
@@ -265,10 +265,10 @@ func (s *State) badUser(u *User) *Result {
 // restoreAccess restores the users, roles and providers of a backup, atomically.
 func (s *State) restoreAccess(all *api.AccessState) *Result {
 	if len(s.Users) > 0 {
-		return refuse(api.CodeAlreadyExists, "the cluster has users, and keeps them (restore into one that has none)")
+		return reject(api.CodeAlreadyExists, "the cluster has users, and keeps them (restore into one that has none)")
 	}
 	if len(all.Credentials) != len(all.Users) || len(all.Users) > MaxUsers {
-		return refuse(api.CodeBadRequest, "%d users have the credentials of %d; there can be %d", len(all.Users), len(all.Credentials), MaxUsers)
+		return reject(api.CodeBadRequest, "%d users have the credentials of %d; there can be %d", len(all.Users), len(all.Credentials), MaxUsers)
 	}
 	next := *s
 	for _, r := range all.Roles {
@@ -319,25 +319,25 @@ func (s *State) setRole(c *SetAccess) *Result {
 		return bad
 	}
 	if _, ok := findRole(builtIn, c.Role.Name); ok {
-		return refuse(api.CodeBadRequest, "the role %s is built in and cannot be changed (make one of another name)", c.Role.Name)
+		return reject(api.CodeBadRequest, "the role %s is built in and cannot be changed (make one of another name)", c.Role.Name)
 	}
 	if len(c.Role.Grants) > maxGrants {
-		return refuse(api.CodeTooManyItems, "a role has at most %d grants", maxGrants)
+		return reject(api.CodeTooManyItems, "a role has at most %d grants", maxGrants)
 	}
 	if len(c.Role.Definition) > maxRoleDefinition {
-		return refuse(api.CodeTooManyItems, "the privileges of a role have at most %d bytes", maxRoleDefinition)
+		return reject(api.CodeTooManyItems, "the privileges of a role have at most %d bytes", maxRoleDefinition)
 	}
 	for i := range c.Role.Grants {
 		if g := &c.Role.Grants[i]; g.Rights == 0 || g.On == "" || len(g.On) > api.MaxCollectionBytes+2 {
-			return refuse(api.CodeBadRequest, "a grant of role %s has no rights, or is on nothing (name a collection, shop.* or *)", c.Role.Name)
+			return reject(api.CodeBadRequest, "a grant of role %s has no rights, or is on nothing (name a collection, shop.* or *)", c.Role.Name)
 		} else if g.Prefix != "" && (g.Rights&^(api.RightRead|api.RightWrite) != 0 || len(g.Prefix) > oldMaxIDBytes || !utf8.ValidString(g.Prefix)) {
-			return refuse(api.CodeBadRequest, "a grant of role %s on the documents %q can be of read and write, and the prefix has at most %d bytes of UTF-8", c.Role.Name, g.Prefix, oldMaxIDBytes)
+			return reject(api.CodeBadRequest, "a grant of role %s on the documents %q can be of read and write, and the prefix has at most %d bytes of UTF-8", c.Role.Name, g.Prefix, oldMaxIDBytes)
 		}
 	}
 	i, there := findRole(s.Roles, c.Role.Name)
 	switch {
 	case !there && len(s.Roles) >= maxRoles:
-		return refuse(api.CodeTooManyItems, "the cluster has %d roles, which is the most", maxRoles)
+		return reject(api.CodeTooManyItems, "the cluster has %d roles, which is the most", maxRoles)
 	}
 	roles := slices.Clone(s.Roles)
 	if there {
@@ -351,7 +351,7 @@ func (s *State) setRole(c *SetAccess) *Result {
 // changeGrants adds grants to a role, or revokes them.
 func (s *State) changeGrants(c *SetAccess) *Result {
 	if s.Level < Level3 {
-		return refuse(api.CodeUnavailable, "single rights cannot be changed while some nodes run an older version (upgrade them, then retry)")
+		return reject(api.CodeUnavailable, "single rights cannot be changed while some nodes run an older version (upgrade them, then retry)")
 	}
 	role := api.Role{Name: c.Role.Name}
 	if i, there := findRole(s.Roles, role.Name); there {
@@ -365,7 +365,7 @@ func (s *State) changeGrants(c *SetAccess) *Result {
 		case c.Change == api.AccessGrant:
 			role.Grants[i].Rights |= g.Rights
 		case i < 0 || role.Grants[i].Rights&g.Rights == 0:
-			return refuse(api.CodeNotFound, "the role %s has no grant of %s with this --on and --prefix (idb role list shows its grants)", role.Name, s.namedRights(g.Rights))
+			return reject(api.CodeNotFound, "the role %s has no grant of %s with this --on and --prefix (idb role list shows its grants)", role.Name, s.namedPermissions(g.Rights))
 		default:
 			if role.Grants[i].Rights &^= g.Rights; role.Grants[i].Rights == 0 {
 				role.Grants = slices.Delete(role.Grants, i, i+1)
@@ -378,23 +378,23 @@ func (s *State) changeGrants(c *SetAccess) *Result {
 func (s *State) dropRole(name string) *Result {
 	i, there := findRole(s.Roles, name)
 	if !there {
-		return refuse(api.CodeNotFound, "there is no role %s of your own", name)
+		return reject(api.CodeNotFound, "there is no role %s of your own", name)
 	}
 	for j := range s.Users {
 		if slices.Contains(s.Users[j].Roles, name) {
-			return refuse(api.CodeBadRequest, "the role %s is user %s's (change the user's roles first)", name, s.Users[j].Name)
+			return reject(api.CodeBadRequest, "the role %s is user %s's (change the user's roles first)", name, s.Users[j].Name)
 		}
 	}
 	for j := range s.Providers {
 		if p := &s.Providers[j]; slices.ContainsFunc(p.Roles, func(r api.GroupRole) bool { return r.Role == name }) {
-			return refuse(api.CodeBadRequest, "the provider %s gives the role %s (change it first: idb provider set)", p.Name, name)
+			return reject(api.CodeBadRequest, "the provider %s gives the role %s (change it first: idb provider set)", p.Name, name)
 		}
 	}
 	return s.withAccess(s.Users, slices.Delete(slices.Clone(s.Roles), i, i+1))
 }
 
 func unknownChange(change api.AccessChange) *Result {
-	return refuse(api.CodeUnsupported, "this cluster does not know the change %d of users and roles (upgrade it)", change)
+	return reject(api.CodeUnsupported, "this cluster does not know the change %d of users and roles (upgrade it)", change)
 }
 
 // withAccess replaces the users and roles, unless no user could administer them afterwards.
@@ -404,9 +404,9 @@ func (s *State) withAccess(users []User, roles []api.Role) *Result {
 	switch {
 	case administered, len(users)+len(s.Users) == 0:
 	case len(s.Users) == 0:
-		return refuse(api.CodeBadRequest, "from the first user on, nobody else gets in: so it has to administer the others (give it the role admin)")
+		return reject(api.CodeBadRequest, "from the first user on, nobody else gets in: so it has to administer the others (give it the role admin)")
 	default:
-		return refuse(api.CodeBadRequest, "nobody could administer users any more (first give another user the role admin)")
+		return reject(api.CodeBadRequest, "nobody could administer users any more (first give another user the role admin)")
 	}
 	s.Users, s.Roles = users, roles
 	return &Result{}
@@ -414,7 +414,7 @@ func (s *State) withAccess(users []User, roles []api.Role) *Result {
 
 func badAccessName(what, name string) *Result {
 	if name == "" || len(name) > MaxAccessName || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || strings.ContainsRune(`:,/@"'`, r) }) {
-		return refuse(api.CodeBadRequest, "a %s cannot be called %q: choose 1 to %d bytes without spaces, quotes, commas and any of / : @", what, name, MaxAccessName)
+		return reject(api.CodeBadRequest, "a %s cannot be called %q: choose 1 to %d bytes without spaces, quotes, commas and any of / : @", what, name, MaxAccessName)
 	}
 	return nil
 }
@@ -440,7 +440,7 @@ func (f *codec) role(r *api.Role) {
 }
 
 // hasAccessControl reports whether codec.access has anything to encode.
-func (s *State) guarded() bool {
+func (s *State) hasAccessControl() bool {
 	return len(s.Users)+len(s.Roles)+len(s.Providers)+len(s.Ended) > 0 || s.NodeLogin.Password != ""
 }
 

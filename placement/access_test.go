@@ -98,7 +98,7 @@ func TestAccessChanges(t *testing.T) {
 	if !ok || len(s.Users) != 2 || !reflect.DeepEqual(bob.Roles, []string{"reader", "writer"}) || !reflect.DeepEqual(bob.Credentials, key(3)) || s.NodeLogin.Password != "p" {
 		t.Errorf("the users are %+v", s.Users)
 	}
-	if u := s.Claimed("corp:eve", []string{"staff"}); u == nil || !slices.Equal(u.Roles, []string{"reader"}) || s.Claimed("other:eve", nil) != nil || s.Claimed("corp", nil) != nil {
+	if u := s.TokenUser("corp:eve", []string{"staff"}); u == nil || !slices.Equal(u.Roles, []string{"reader"}) || s.TokenUser("other:eve", nil) != nil || s.TokenUser("corp", nil) != nil {
 		t.Errorf("the provider's user is %+v", u)
 	}
 	if us, _ := s.Role("us"); !slices.Equal(us.Grants, []api.Grant{{Rights: api.RightWrite, On: "orders", Prefix: "US/"}, {Rights: api.RightRead, On: "users"}}) {

@@ -35,16 +35,16 @@ func (c *SetAudit) apply(s *State) *Result {
 			return r
 		}
 	}
-	old, no := s.collection(c.Collection)
+	old, rejection := s.collection(c.Collection)
 	switch {
-	case no != nil:
-		return no
+	case rejection != nil:
+		return rejection
 	case s.Level < Level2:
-		return refuse(api.CodeUnavailable, "%s: there is no audit log while some nodes run an older version (upgrade them, then retry)", c.Collection)
+		return reject(api.CodeUnavailable, "%s: there is no audit log while some nodes run an older version (upgrade them, then retry)", c.Collection)
 	case c.Audit&^(api.AuditReads|api.AuditWrites) != 0:
-		return refuse(api.CodeUnsupported, "%s: this cluster does not know what to record for %d (upgrade it)", c.Collection, c.Audit)
+		return reject(api.CodeUnsupported, "%s: this cluster does not know what to record for %d (upgrade it)", c.Collection, c.Audit)
 	case s.Settings.Audits(old.Name) && (c.Audit == 0 || old.Audit.Own()&^c.Audit != 0):
-		return refuse(api.CodeBadRequest, "%s: auditing cannot be lowered while the cluster audits all operations (idb cluster settings --audit-all=false)", c.Collection)
+		return reject(api.CodeBadRequest, "%s: auditing cannot be lowered while the cluster audits all operations (idb cluster settings --audit-all=false)", c.Collection)
 	}
 	if old.Audit.Own() == c.Audit {
 		return &Result{Collection: old.Info()}
@@ -80,11 +80,11 @@ type auditLog struct {
 	batches    []nodeBatch // the last Record of each node, in the order of their names
 	// markers give the age of records in elapsed time, because timestamps can jump by years. They are in order, and
 	// the last one has the total elapsed time.
-	moments []auditMoment
+	markers []auditTimeMarker
 }
 
 // auditTimeMarker has the number of the last record after a number of elapsed seconds.
-type auditMoment struct{ elapsed, last uint64 }
+type auditTimeMarker struct{ elapsed, last uint64 }
 
 // AgeAudit advances the elapsed time of the audit log, in seconds, and removes the records that are older than the
 // settings allow. The leader measures the time (Service.AgeAudit).
@@ -101,7 +101,7 @@ func (c *AgeAudit) fields(f *codec) { number(f, &c.Elapsed) }
 
 // maxAuditMarkers bounds the time markers. The leader adds one per sixteenth of the maximum age, and at least one per
 // hour.
-const maxMoments = 64
+const maxAuditMarkers = 64
 
 // auditMarkersPerAge is how many markers within the maximum age are retained, from Level5 on. A new marker replaces
 // the last one if that is closer to its predecessor. Otherwise hourly markers would be evicted before they expire.
@@ -113,7 +113,7 @@ type nodeBatch struct {
 }
 
 // addBatch appends the records of a batch, unless it was appended before.
-func (l *auditLog) take(c *Record, s *api.Settings) {
+func (l *auditLog) addBatch(c *Record, s *api.Settings) {
 	i, found := slices.BinarySearchFunc(l.batches, c.Node, func(b nodeBatch, n NodeID) int { return strings.Compare(string(b.node), string(n)) })
 	switch {
 	case !found:
@@ -151,39 +151,39 @@ func (l *auditLog) removeFirst() bool {
 
 // expire adds a time marker, and removes the records that have reached the maximum age. A late command from a deposed
 // leader has no effect.
-func (l *auditLog) grow(c *AgeAudit, s *State) {
+func (l *auditLog) expire(c *AgeAudit, s *State) {
 	if c.Elapsed <= l.elapsed() {
 		return
 	}
 	_, age := s.Settings.AuditLimits()
-	moments := slices.Clone(l.moments)
-	if n := len(moments); s.Level >= Level5 && n >= 2 {
-		gap := moments[n-1].elapsed - moments[n-2].elapsed
+	markers := slices.Clone(l.markers)
+	if n := len(markers); s.Level >= Level5 && n >= 2 {
+		gap := markers[n-1].elapsed - markers[n-2].elapsed
 		if gap < uint64(age/time.Second)/auditMarkersPerAge {
-			moments = moments[:n-1]
+			markers = markers[:n-1]
 		}
 	}
-	moments = append(moments, auditMoment{c.Elapsed, l.head.Number})
+	markers = append(markers, auditTimeMarker{c.Elapsed, l.head.Number})
 	past := 0 // markers that have reached the maximum age
-	for past < len(moments) && moments[past].elapsed+uint64(age/time.Second) <= c.Elapsed {
+	for past < len(markers) && markers[past].elapsed+uint64(age/time.Second) <= c.Elapsed {
 		past++
 	}
 	if past > 0 {
-		for len(l.list) > 0 && l.kept.Number < moments[past-1].last && l.removeFirst() {
+		for len(l.list) > 0 && l.kept.Number < markers[past-1].last && l.removeFirst() {
 		}
 	}
-	l.moments = moments[max(past, len(moments)-maxMoments):]
+	l.markers = markers[max(past, len(markers)-maxAuditMarkers):]
 }
 
 func (l *auditLog) elapsed() uint64 {
-	if len(l.moments) == 0 {
+	if len(l.markers) == 0 {
 		return 0
 	}
-	return l.moments[len(l.moments)-1].elapsed
+	return l.markers[len(l.markers)-1].elapsed
 }
 
 // auditAge returns the elapsed time of the last marker, and whether the audit log has records.
-func (m *Machine) auditAge() (elapsed uint64, waits bool) {
+func (m *Machine) auditAge() (elapsed uint64, hasRecords bool) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
 	return m.audit.elapsed(), len(m.audit.list) > 0
@@ -206,11 +206,11 @@ func (s *Service) AgeAudit(ctx context.Context, leads func() bool) {
 		if m == nil {
 			continue // not a member
 		}
-		elapsed, waits := m.auditAge()
+		elapsed, hasRecords := m.auditAge()
 		if elapsed != known {
 			known, since = elapsed, time.Now()
 		}
-		if passed := time.Since(since); waits && passed >= every && leads() {
+		if passed := time.Since(since); hasRecords && passed >= every && leads() {
 			// A failed proposal is retried at the next tick.
 			_, _ = s.Propose(ctx, Command{AgeAudit: &AgeAudit{elapsed + uint64(passed/time.Second)}})
 		}
@@ -259,7 +259,7 @@ func (c *SetAccess) describeFirst(s *State) (action, collection, detail string) 
 		return "drop role", "", c.Role.Name
 	case api.AccessSetRole:
 		for _, g := range c.Role.Grants {
-			detail += fmt.Sprintf(", %s on %s", s.namedRights(g.Rights), g.On)
+			detail += fmt.Sprintf(", %s on %s", s.namedPermissions(g.Rights), g.On)
 		}
 		return "change role", "", c.Role.Name + detail
 	}
@@ -297,7 +297,7 @@ func (f *codec) auditLog(l *auditLog) {
 		f.nodeID(&b.node)
 		number(f, &b.batch)
 	})
-	each(f, &l.moments, func(m *auditMoment) { number(f, &m.elapsed, &m.last) })
+	each(f, &l.markers, func(m *auditTimeMarker) { number(f, &m.elapsed, &m.last) })
 	for _, stored := range l.list {
 		f.out = append(f.out, stored...)
 	}
@@ -412,7 +412,7 @@ func (c *SetAccess) describeMore(s *State, action, detail string) (string, strin
 		}
 		detail = c.Role.Name
 		for _, g := range c.Role.Grants {
-			if detail += fmt.Sprintf(", %s on %s", s.namedRights(g.Rights), g.On); g.Prefix != "" {
+			if detail += fmt.Sprintf(", %s on %s", s.namedPermissions(g.Rights), g.On); g.Prefix != "" {
 				detail += fmt.Sprintf(" (%s…)", g.Prefix)
 			}
 		}

@@ -90,7 +90,7 @@ type Judge struct {
 
 func (c *SetBalance) apply(s *State) *Result {
 	if s.Level < Level2 {
-		return refuse(api.CodeUnavailable, "the balancer cannot work while some nodes run an older version (upgrade them, then retry)")
+		return reject(api.CodeUnavailable, "the balancer cannot work while some nodes run an older version (upgrade them, then retry)")
 	}
 	if s.Balance.Mode != c.Mode {
 		s.Balance.Mode = c.Mode
@@ -106,11 +106,11 @@ func (c *Rebalance) apply(s *State) *Result {
 	case p.Number <= s.Balance.Last:
 		return &Result{}
 	case s.Level < Level2 || p.Number != s.Balance.Last+1 || c.Epoch != s.Epoch:
-		return errPlanAgain()
+		return rejectStalePlan()
 	case s.Balance.Mode != api.BalanceOn && (c.Do.SetLeaders == nil || s.Leaders != api.LeadersAuto):
-		return refuse(api.CodeUnavailable, "the balancer is %s", s.Balance.Mode)
+		return reject(api.CodeUnavailable, "the balancer is %s", s.Balance.Mode)
 	case c.Do.SetLeaders != nil && (c.Do.SetLeaders.Leaders != s.Leaders || c.Do.SetLeaders.Region != s.LeaderRegion):
-		return errPlanAgain() // an operator has changed the leader policy since
+		return rejectStalePlan() // an operator has changed the leader policy since
 	}
 	next := *s
 	if r := next.step(c.Do); r.Code != api.CodeOK {
@@ -118,7 +118,7 @@ func (c *Rebalance) apply(s *State) *Result {
 	}
 	b := &next.Balance
 	b.Last = p.Number
-	b.Proposals = append(s.remembered(), p)
+	b.Proposals = append(s.retainedProposals(), p)
 	next.Catalog++
 	*s = next
 	return &Result{}
@@ -126,7 +126,7 @@ func (c *Rebalance) apply(s *State) *Result {
 
 // retainedProposals returns the proposals that remain when another is added. Undone ones are evicted last, because
 // the balancer avoids their moves only while it has them.
-func (s *State) remembered() []Proposal {
+func (s *State) retainedProposals() []Proposal {
 	list := slices.Clone(s.Balance.Proposals)
 	for len(list) >= MaxProposals {
 		i := slices.IndexFunc(list, func(p Proposal) bool { return p.Verdict != Undone && p.Verdict != Measuring })
@@ -189,13 +189,13 @@ func (p *Proposal) Info() api.ProposalInfo {
 const balanceSection = 65
 
 // isSet reports whether there is anything to encode.
-func (b *Balance) known() bool { return b.Mode != api.BalanceOff || b.Last != 0 }
+func (b *Balance) isSet() bool { return b.Mode != api.BalanceOff || b.Last != 0 }
 
 func (f *codec) balance(b *Balance) {
-	if f.finalSection(balanceSection, b.known()) {
+	if f.finalSection(balanceSection, b.isSet()) {
 		f.balanceMode(&b.Mode)
 		number(f, &b.Last)
-		f.require(b.known(), "a balancer that never was")
+		f.require(b.isSet(), "a balancer that never was")
 		each(f, &b.Proposals, f.proposal)
 	}
 }

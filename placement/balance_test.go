@@ -158,7 +158,7 @@ func TestDecodeRebalance(t *testing.T) {
 
 func TestPlanEven(t *testing.T) {
 	m, do := balanced(t)
-	if plan, why := m.View().PlanEven(); plan != nil {
+	if plan, why := m.View().PlanReplicaMove(); plan != nil {
 		t.Errorf("an even cluster: %s", why)
 	}
 	do(Command{Await: &Await{Node: Node{ID: "c", Zone: "z", Incarnation: "1", PeerAddr: "x", Level: LatestLevel}}})
@@ -170,7 +170,7 @@ func TestPlanEven(t *testing.T) {
 	}
 	var reasons []string
 	for range 10 {
-		plan, why := m.View().PlanEven()
+		plan, why := m.View().PlanReplicaMove()
 		if plan == nil {
 			break
 		}

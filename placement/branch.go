@@ -16,7 +16,7 @@ type CreateCopy struct {
 
 func (c *CreateCopy) apply(s *State) *Result {
 	if job := s.ActiveJob(c.Run); job == nil || job.State != api.JobRunning {
-		return refuse(api.CodeUnavailable, "%s: its job is no longer running", c.Name)
+		return reject(api.CodeUnavailable, "%s: its job is no longer running", c.Name)
 	}
 	exists := s.Collections.live.Has(c.Name)
 	if r := s.createCollection(&CreateCollection{Name: c.Name, Options: c.Options.Exact(), Time: c.Time}); exists || r.Code != api.CodeOK {

@@ -106,7 +106,7 @@ func (c *Spread) apply(s *State) *Result {
 		return &Result{}
 	}
 	if have.Renaming != nil {
-		return refuse(api.CodeUnavailable, "%s: the collection is being renamed (retry)", have.Name)
+		return reject(api.CodeUnavailable, "%s: the collection is being renamed (retry)", have.Name)
 	}
 	if c.From.Phase == SpreadDone {
 		if !x.CanSpread() || c.From.Buckets >= MaxBuckets {

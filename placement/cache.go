@@ -25,7 +25,7 @@ const maxCacheBytes = 256 << 20
 
 // cachePause is the pause after a write of the file while partitions move. Each move changes the state three times,
 // and the syncs of a new file delay those of the node's log.
-const cacheRest = 200 * time.Millisecond
+const cachePause = 200 * time.Millisecond
 
 // cacheRate bounds the bytes written per second, so that a large catalog is not encoded at each change.
 const cacheRate = 256 << 10
@@ -45,8 +45,8 @@ func (s *Service) cacheLoop(written uint64) {
 				s.opts.Logger.Warn("placement cache not written", "path", s.opts.Path, "error", err)
 			}
 			written = v.Applied
-			s.restCache(time.Duration(size)*time.Second/cacheRate, func(now *View) bool { return now.Level != v.Level || gainedUsers(v, now) })
-			s.restCache(cacheRest, func(now *View) bool { return len(v.Moves) == 0 || len(now.Moves) == 0 || gainedUsers(v, now) })
+			s.pauseCache(time.Duration(size)*time.Second/cacheRate, func(now *View) bool { return now.Level != v.Level || gainedUsers(v, now) })
+			s.pauseCache(cachePause, func(now *View) bool { return len(v.Moves) == 0 || len(now.Moves) == 0 || gainedUsers(v, now) })
 			continue // also when the service closes: the file gets the last state
 		}
 		select {
@@ -87,7 +87,7 @@ func (s *Service) writeView() (size int, err error) {
 }
 
 // pauseCache waits until the time has passed, the view ends the pause, or the service closes.
-func (s *Service) restCache(limit time.Duration, ends func(*View) bool) {
+func (s *Service) pauseCache(limit time.Duration, ends func(*View) bool) {
 	ctx, cancel := context.WithTimeout(s.ctx, limit)
 	defer cancel()
 	_, _ = s.WaitFor(ctx, ends)
@@ -100,7 +100,7 @@ func Cached(fs vfs.FS, path string) (*State, error) { return readCache(fs, path)
 // InvalidateLostState prepares a node's cache file for a Recovery that truncates the placement group's log at index
 // last. A cached state beyond that index has lost changes, and would seem newer than the new entries. So its index is
 // reset to zero, and any other state replaces it. The node still uses it to find the other nodes.
-func ForgetLost(fs vfs.FS, path string, last uint64) error {
+func InvalidateLostState(fs vfs.FS, path string, last uint64) error {
 	s, err := readCache(fs, path)
 	if err != nil || s == nil || s.Applied <= last {
 		return nil // the node would not start with a lost state

@@ -14,34 +14,34 @@ type Server struct {
 }
 
 // BuildProgress is how far a node has built a joining replica.
-type Building int
+type BuildProgress int
 
 const (
-	Absent   Building = iota // the node runs no replica of this generation, or does not respond
-	Begun                    // it runs the replica, which may lack entries
-	Complete                 // the replica has everything that was committed when it was queried
+	Absent   BuildProgress = iota // the node runs no replica of this generation, or does not respond
+	Started                       // it runs the replica, which may lack entries
+	Complete                      // the replica has everything that was committed when it was queried
 )
 
 // Action is a leader's next change to its group's Raft configuration.
-type Act int
+type Action int
 
 const (
-	Nothing    Act = iota
-	HandOver       // transfer to another voter, because this node's replica is leaving
-	Remove         // remove the server
-	AddLearner     // add the node's replica as a learner
-	Promote        // make the learner a voter
-	Report         // propose Change.Settle to the placement group
+	Nothing            Action = iota
+	TransferLeadership        // transfer to another voter, because this node's replica is leaving
+	Remove                    // remove the server
+	AddLearner                // add the node's replica as a learner
+	Promote                   // make the learner a voter
+	Report                    // propose Change.Settle to the placement group
 )
 
 // String returns the action in words.
-func (a Act) String() string {
+func (a Action) String() string {
 	return [...]string{"nothing", "hand over", "remove", "add learner", "give vote", "report"}[a]
 }
 
 // Change is one step of a membership change. The leader executes it, and then calls NextChange again.
 type Change struct {
-	Act    Act
+	Action Action
 	Server Server
 	Settle Settle // for Report
 }
@@ -52,7 +52,7 @@ type Change struct {
 // A rebuilt replica leaves before its successor joins, because both have the node's ID. If it is the group's only
 // voter, it first waits for another one. Any other replica stays until all joining ones are voters, so that the group
 // never has fewer voters than before.
-func (s *State) NextChange(g GroupID, self NodeID, servers []Server, building map[NodeID]Building) Change {
+func (s *State) NextChange(g GroupID, self NodeID, servers []Server, building map[NodeID]BuildProgress) Change {
 	var moving []ReplicaState
 	for _, r := range s.Replicas {
 		if r.Group == g {
@@ -70,11 +70,11 @@ func (s *State) NextChange(g GroupID, self NodeID, servers []Server, building ma
 		server, in := seat(r.Node)
 		switch {
 		case !in:
-			return Change{Act: Report, Settle: Settle{Group: g, Node: r.Node, Generation: r.Generation}}
+			return Change{Action: Report, Settle: Settle{Group: g, Node: r.Node, Generation: r.Generation}}
 		case r.Node == self:
-			return Change{Act: HandOver}
+			return Change{Action: TransferLeadership}
 		}
-		return Change{Act: Remove, Server: server}
+		return Change{Action: Remove, Server: server}
 	}
 	alone := !slices.ContainsFunc(servers, func(x Server) bool { return x.Voter && x.Node != self })
 	joining := false
@@ -95,11 +95,13 @@ func (s *State) NextChange(g GroupID, self NodeID, servers []Server, building ma
 		info, _ := s.Node(r.Node)
 		switch state := building[r.Node]; {
 		case in && (server.Voter || mutant.On(mutant.JoinedEarly)):
-			return Change{Act: Report, Settle: Settle{Group: g, Node: r.Node, Generation: r.Generation, Joined: true}}
+			return Change{
+				Action: Report, Settle: Settle{Group: g, Node: r.Node, Generation: r.Generation, Joined: true},
+			}
 		case in && (state == Complete || mutant.On(mutant.PromotedEarly)):
-			return Change{Act: Promote, Server: server}
+			return Change{Action: Promote, Server: server}
 		case !in && state != Absent:
-			return Change{Act: AddLearner, Server: Server{Node: r.Node, Incarnation: info.Incarnation}}
+			return Change{Action: AddLearner, Server: Server{Node: r.Node, Incarnation: info.Incarnation}}
 		}
 	}
 	for _, r := range moving {

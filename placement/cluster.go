@@ -23,7 +23,7 @@ func (c *InitCluster) apply(s *State) *Result {
 		if s.ClusterID == c.ClusterID {
 			return &Result{ClusterID: s.ClusterID}
 		}
-		r := refuse(api.CodeClusterExists, "this is cluster %s already", s.ClusterID)
+		r := reject(api.CodeClusterExists, "this is cluster %s already", s.ClusterID)
 		r.ClusterID = s.ClusterID
 		return r
 	}
@@ -35,7 +35,7 @@ func (c *InitCluster) apply(s *State) *Result {
 	}
 	slices.SortFunc(next.Nodes, func(a, b Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	if err := next.check(); err != nil || c.ClusterID == "" || len(c.Groups) == 0 || len(c.Owners) == 0 {
-		return refuse(api.CodeBadClusterRequest, "the first map is incomplete: %d nodes, %d groups, %d partitions (%v)",
+		return reject(api.CodeBadClusterRequest, "the first map is incomplete: %d nodes, %d groups, %d partitions (%v)",
 			len(c.Nodes), len(c.Groups), len(c.Owners), err)
 	}
 	*s = next
@@ -59,7 +59,7 @@ type FinishInit struct{ ClusterID string }
 
 func (c *FinishInit) apply(s *State) *Result {
 	if s.ClusterID != c.ClusterID || s.ClusterID == "" {
-		return refuse(api.CodeWrongCluster, "this is cluster %q, not %q", s.ClusterID, c.ClusterID)
+		return reject(api.CodeWrongCluster, "this is cluster %q, not %q", s.ClusterID, c.ClusterID)
 	}
 	if !s.Ready {
 		s.Ready = true
@@ -93,7 +93,7 @@ func (s *State) upsertNode(n Node) *Result {
 			return &Result{}
 		}
 		if old.Incarnation != n.Incarnation {
-			return refuse(api.CodeWrongCluster,
+			return reject(api.CodeWrongCluster,
 				"node %s was wiped or replaced: the cluster knows it as incarnation %s, and this is %s (stop this one; a node with an empty data directory joins with --join)",
 				n.ID, old.Incarnation, n.Incarnation)
 		}
@@ -103,13 +103,13 @@ func (s *State) upsertNode(n Node) *Result {
 		return &Result{}
 	}
 	if s.Level >= Level2 {
-		return refuse(api.CodeWrongCluster, "node %s is no member of the cluster any more (stop it; to have it back, start it with an empty data directory and --join)", n.ID)
+		return reject(api.CodeWrongCluster, "node %s is no member of the cluster any more (stop it; to have it back, start it with an empty data directory and --join)", n.ID)
 	}
 	if len(s.Nodes) >= s.Level.maxNodes() {
-		return refuse(api.CodeBadRequest, "the cluster has %d nodes, which is the limit", len(s.Nodes))
+		return reject(api.CodeBadRequest, "the cluster has %d nodes, which is the limit", len(s.Nodes))
 	}
 	if n.ID == "" {
-		return refuse(api.CodeBadRequest, "a node without an ID cannot be registered")
+		return reject(api.CodeBadRequest, "a node without an ID cannot be registered")
 	}
 	s.Nodes = slices.Insert(slices.Clone(s.Nodes), i, n)
 	s.Catalog++

@@ -61,7 +61,7 @@ func TestCollectionLists(t *testing.T) {
 				}
 			}
 		}
-		if size != v.size() || epoch != v.values || v.Audits() != (len(audited) > 0) || !slices.Equal(waiting, slices.Collect(v.Collections.Unsettled())) ||
+		if size != v.size() || epoch != v.fenceEpoch || v.Audits() != (len(audited) > 0) || !slices.Equal(waiting, slices.Collect(v.Collections.Unsettled())) ||
 			!slices.Equal(expiring, slices.Collect(v.Collections.Expiring())) || !slices.Equal(audited, slices.Collect(v.Collections.Audited())) {
 			t.Fatalf("step %d: the lists differ from the descriptors", n)
 		}

@@ -46,7 +46,7 @@ func (c *Confirm) fields(f *codec) {
 
 func (c *Confirm) apply(s *State) *Result {
 	for i := range c.Heard {
-		s.indexHeard(&c.Heard[i])
+		s.confirmIndex(&c.Heard[i])
 	}
 	for i := range c.Built {
 		s.indexBuilt(&c.Built[i])

@@ -72,15 +72,15 @@ func (c *SetConsumer) apply(s *State) *Result {
 	case creates && found && have.Collection == c.Collection && bytes.Equal(have.Spec, c.Spec):
 		return &Result{}
 	case creates && found:
-		return refuse(api.CodeConsumerExists, "consumer %s exists with another definition (choose another name, or drop it)", c.Name)
+		return reject(api.CodeConsumerExists, "consumer %s exists with another definition (choose another name, or drop it)", c.Name)
 	case creates && len(all) >= maxConsumers:
-		return refuse(api.CodeTooManyItems, "the cluster has %d consumer groups and sinks, which is the limit (drop one)", len(all))
+		return reject(api.CodeTooManyItems, "the cluster has %d consumer groups and sinks, which is the limit (drop one)", len(all))
 	case len(c.Spec) > 0 && s.sharedSize()+c.size() > maxStateBytes:
-		return refuse(api.CodeTooManyItems, "the catalog has no space for consumer %s: its limit is %d bytes", c.Name, maxStateBytes)
+		return reject(api.CodeTooManyItems, "the catalog has no space for consumer %s: its limit is %d bytes", c.Name, maxStateBytes)
 	case creates:
 		all = slices.Insert(all, i, &next)
 	case !found || have.ID != c.ID:
-		return refuse(api.CodeConsumerNotFound, "%s", ConsumerNotFound(c.Name).Message)
+		return reject(api.CodeConsumerNotFound, "%s", ConsumerNotFound(c.Name).Message)
 	case c.Action == api.ConsumersDrop:
 		all = slices.Delete(all, i, i+1)
 	case c.Action == api.ConsumersReplace:

@@ -47,39 +47,39 @@ func (c *CreateCollection) fields(f *codec) {
 func (s *State) createCollection(c *CreateCollection) *Result {
 	if have := s.Collections.named(c.Name); have != nil && (!have.Dropping() || !mutant.On(mutant.NameReused)) {
 		if have.Dropping() {
-			r := refuse(api.CodeUnavailable, "collection %s is being dropped and cannot be created again until every shard group has confirmed (retry)", c.Name)
+			r := reject(api.CodeUnavailable, "collection %s is being dropped and cannot be created again until every shard group has confirmed (retry)", c.Name)
 			r.Collection = have.Info()
 			return r
 		}
 		if !c.Implicit && !have.Options.Equal(withOrder(c.Options, have.Options.Order)) {
-			r := refuse(api.CodeCollectionExists, "collection %s exists with other options: %s (drop it first, or create it with these)", c.Name, describeOptions(have.Options))
+			r := reject(api.CodeCollectionExists, "collection %s exists with other options: %s (drop it first, or create it with these)", c.Name, describeOptions(have.Options))
 			r.Collection = have.Info()
 			return r
 		}
 		return &Result{Collection: have.Info()}
 	}
 	if s.ViewNamed(c.Name) != nil {
-		return refuse(api.CodeBadCollection, "%s", IsView(c.Name))
+		return reject(api.CodeBadCollection, "%s", IsView(c.Name))
 	}
 	if c.Implicit && s.Settings.ExplicitCollections {
-		return refuse(api.CodeCollectionNotFound, "collection %s does not exist, and this cluster creates none by writing (create it first: idb collection create %s)", c.Name, c.Name)
+		return reject(api.CodeCollectionNotFound, "collection %s does not exist, and this cluster creates none by writing (create it first: idb collection create %s)", c.Name, c.Name)
 	}
 	if err := CheckCollectionName(c.Name, s.Level.orFirst()); err != nil {
-		return refuse(api.CodeBadCollection, "%v", err)
+		return reject(api.CodeBadCollection, "%v", err)
 	}
 	if err := CheckCollectionOptions(c.Options, s.Level.orFirst()); err != nil {
-		return refuse(api.CodeBadCollection, "%s: %v", c.Name, err)
+		return reject(api.CodeBadCollection, "%s: %v", c.Name, err)
 	}
 	n := s.Collections.Len() - s.Collections.retained
 	if n >= s.maxCollections() && (s.Level < Level5 || !isOfNodes(c.Name)) {
-		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)", n)
+		return reject(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)", n)
 	}
 	if s.NextCollection >= maxCollectionID {
-		return refuse(api.CodeBadCollection, "the cluster has created %d collections in its life, which is the limit", s.NextCollection)
+		return reject(api.CodeBadCollection, "the cluster has created %d collections in its life, which is the limit", s.NextCollection)
 	}
 	options := withOrder(c.Options, s.defaultOrder(c.Name))
-	if no := s.rejectOrder(&Collection{Name: c.Name, Options: options}); no != nil {
-		return no
+	if rejection := s.rejectOrder(&Collection{Name: c.Name, Options: options}); rejection != nil {
+		return rejection
 	}
 	s.NextCollection++
 	if mutant.On(mutant.CollectionIDAgain) {
@@ -87,7 +87,7 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 	}
 	created := &Collection{ID: s.NextCollection, Name: c.Name, Options: options, CreatedAt: c.Time}
 	s.takeName(created, c.Time)
-	s.noteCollection(c.Time, api.CatalogCreated, created)
+	s.journalCollection(c.Time, api.CatalogCreated, created)
 	s.Catalog++
 	s.addOrderIndex(created)
 	if s.Settings.Audits(c.Name) || created.Audit.Audited != 0 {
@@ -130,26 +130,26 @@ func (c *DropCollection) fields(f *codec) {
 func (s *State) dropCollection(c *DropCollection, together map[string]bool) *Result {
 	have := s.Collections.named(c.Name)
 	if have == nil {
-		return refuse(api.CodeCollectionNotFound, "collection %s does not exist", c.Name)
+		return reject(api.CodeCollectionNotFound, "collection %s does not exist", c.Name)
 	}
 	if have.Dropping() { // another request is dropping it; both wait for that
 		return &Result{Collection: have.Info()}
 	}
-	if no := s.rejectIfReferenced(have, together); no != nil {
-		return no
+	if rejection := s.rejectIfReferenced(have, together); rejection != nil {
+		return rejection
 	}
 	if c.Name == api.PluginRecords && len(s.Plugins) > 0 {
-		return refuse(api.CodeBadCollection, "%s has the modules of the installed plugins (remove them first, with idb plugin remove)", c.Name)
+		return reject(api.CodeBadCollection, "%s has the modules of the installed plugins (remove them first, with idb plugin remove)", c.Name)
 	}
-	if no := s.leaveNameByDrop(have); no != nil {
-		return no
+	if rejection := s.leaveNameByDrop(have); rejection != nil {
+		return rejection
 	}
 	if c.Retain {
-		return s.keptDrop(have, c.Request.Time)
+		return s.beginRetainingDrop(have, c.Request.Time)
 	}
 	dropped := *have
 	dropped.Pending = s.groupIDs()
-	s.noteCollection(c.Request.Time, api.CatalogDropped, &dropped)
+	s.journalCollection(c.Request.Time, api.CatalogDropped, &dropped)
 	s.Catalog++
 	return s.put(&dropped)
 }
@@ -192,7 +192,7 @@ func (s *State) finishDrop(c *FinishDrop) *Result {
 	}
 	s.Collections = s.Collections.with(have.ID, nil)
 	if have.DroppedAt == 0 { // the journal already has the end of a retained one
-		s.noteCollection(c.Time, api.CatalogGone, &have)
+		s.journalCollection(c.Time, api.CatalogGone, &have)
 	}
 	return &Result{}
 }

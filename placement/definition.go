@@ -37,7 +37,7 @@ func (c *Collection) DefinitionAt(at uint64, later api.Revisions) (Definition, *
 
 // LastRevision is the latest time of a change of the catalog that has a revision.
 func (s *State) LastRevision() uint64 {
-	last := s.History.forgotten
+	last := s.History.lastEvicted
 	for _, r := range s.History.list {
 		last = max(last, r.time)
 	}

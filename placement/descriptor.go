@@ -121,7 +121,7 @@ func (s *State) groupIDs() []GroupID {
 }
 
 // confirmDescriptor records that a group has applied the last change of a collection.
-func (s *State) descriptorHeard(c *IndexHeard) *Result {
+func (s *State) confirmDescriptor(c *IndexHeard) *Result {
 	have, _ := s.CollectionByID(c.Collection)
 	if !slices.Contains(have.Unheard, c.Group) || s.Level >= Level4 && c.At < have.IndexesAt {
 		return &Result{} // already confirmed, changed again, or dropped
@@ -137,9 +137,9 @@ func (s *State) descriptorHeard(c *IndexHeard) *Result {
 }
 
 func (c *SetOptions) apply(s *State) *Result {
-	have, no := s.collection(c.Collection)
-	if no != nil {
-		return no
+	have, rejection := s.collection(c.Collection)
+	if rejection != nil {
+		return rejection
 	}
 	options := have.Options
 	if c.Retention {
@@ -150,15 +150,15 @@ func (c *SetOptions) apply(s *State) *Result {
 	}
 	err := c.changeOrder(&options)
 	if err = cmp.Or(err, CheckCollectionOptions(options, s.Level)); err != nil {
-		return refuse(api.CodeBadCollection, "%s: %v", c.Collection, err)
+		return reject(api.CodeBadCollection, "%s: %v", c.Collection, err)
 	}
 	if options.Equal(have.Options) {
 		return &Result{Collection: have.Info()}
 	}
 	next := *have
 	next.Options = options
-	if no := s.rejectOrder(&next); no != nil {
-		return no
+	if rejection := s.rejectOrder(&next); rejection != nil {
+		return rejection
 	}
 	changed := s.alter(&next)
 	s.addOrderIndex(changed)
@@ -182,17 +182,17 @@ func (c *SetView) apply(s *State) *Result {
 	_, missing := s.collection(v.Name)
 	switch {
 	case v.On == "" && old == nil:
-		return refuse(api.CodeCollectionNotFound, "view %s does not exist", v.Name)
+		return reject(api.CodeCollectionNotFound, "view %s does not exist", v.Name)
 	case v.On == "":
 	case missing == nil:
-		return refuse(api.CodeCollectionExists, "a collection %s exists (choose another name for the view)", v.Name)
+		return reject(api.CodeCollectionExists, "a collection %s exists (choose another name for the view)", v.Name)
 	case old == nil && s.Protection(v.Name) != nil:
-		return refuse(api.CodeCollectionExists, "the name %s has kept an access policy or auditing, which a view cannot have "+
+		return reject(api.CodeCollectionExists, "the name %s has kept an access policy or auditing, which a view cannot have "+
 			"(choose another name, or first run idb policy remove and idb audit off)", v.Name)
 	case old != nil && !c.Replace && (old.On != v.On || !bytes.Equal(old.Pipeline, v.Pipeline) || !bytes.Equal(old.Collation, v.Collation)):
-		return refuse(api.CodeCollectionExists, "a view %s with a different definition exists (drop or replace it)", v.Name)
+		return reject(api.CodeCollectionExists, "a view %s with a different definition exists (drop or replace it)", v.Name)
 	case old == nil && len(s.Views) >= maxViews:
-		return refuse(api.CodeBadCollection, "the cluster has %d views, which is the limit (drop one first)", len(s.Views))
+		return reject(api.CodeBadCollection, "the cluster has %d views, which is the limit (drop one first)", len(s.Views))
 	}
 	s.Views = slices.Clone(s.Views)
 	s.putView(c.View)

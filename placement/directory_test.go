@@ -99,7 +99,7 @@ func TestDirectoryAgainstModel(t *testing.T) {
 			}
 		}
 		for i, state := range []*State{s, decoded, restored} {
-			u := state.Claimed("corp:U"+user[1:], []string{"g0"}) // neither the case nor the token's groups count
+			u := state.TokenUser("corp:U"+user[1:], []string{"g0"}) // neither the case nor the token's groups count
 			if (u != nil) != (exists && status != api.DirectoryInactive) || u != nil && !slices.Equal(u.Roles, roles) || !reflect.DeepEqual(state.Providers, s.Providers) {
 				t.Fatalf("step %d, state %d: %s is %+v, want status %d and %v", step, i, user, u, status, roles)
 			}

@@ -67,8 +67,8 @@ func (s *State) dropAmong(c *Command, together map[string]bool) *Result {
 	if c.DropCollection == nil {
 		return s.run(c)
 	}
-	if no := cmp.Or(s.reserved(c.DropCollection.Name), s.rejectForLinks(c)); no != nil {
-		return no
+	if rejection := cmp.Or(s.rejectReservedName(c.DropCollection.Name), s.rejectForLinks(c)); rejection != nil {
+		return rejection
 	}
 	before := *s
 	result := s.dropCollection(c.DropCollection, together)

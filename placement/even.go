@@ -10,7 +10,7 @@ import (
 
 // PlanReplicaMove plans the move of one replica: to a zone where its group has none, or else from the node with the
 // most replicas to one with at least two fewer. Repeated calls converge. It returns nil if no move is needed.
-func (s *State) PlanEven() (plan *Arrange, why string) {
+func (s *State) PlanReplicaMove() (plan *Arrange, why string) {
 	nodes := s.Usable()
 	slices.SortFunc(nodes, func(a, b Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	held := make([]int, len(nodes))
@@ -62,12 +62,12 @@ func (s *State) PlanEven() (plan *Arrange, why string) {
 func moveApart(nodes []Node, held, replicas []int, leaderRegion string) bool {
 	for i, from := range replicas {
 		rest := slices.Delete(slices.Clone(replicas), i, i+1)
-		best, least := -1, crowding(nodes, rest, from, leaderRegion)
+		best, least := -1, colocationCost(nodes, rest, from, leaderRegion)
 		for to := range nodes {
 			if slices.Contains(replicas, to) {
 				continue
 			}
-			if c := crowding(nodes, rest, to, leaderRegion); c < least || best >= 0 && c == least && held[to] < held[best] {
+			if c := colocationCost(nodes, rest, to, leaderRegion); c < least || best >= 0 && c == least && held[to] < held[best] {
 				best, least = to, c
 			}
 		}

@@ -30,15 +30,15 @@ func (s *Service) Propose(ctx context.Context, c Command) (*Result, error) {
 			return nil, err
 		}
 		if v.Level < need {
-			return refuse(api.CodeBadClusterRequest, "the cluster is at level %d, and this requires level %d: %s (upgrade all nodes, then run idb cluster finalize)", v.Level.orFirst(), need, need.Brings()), nil
+			return reject(api.CodeBadClusterRequest, "the cluster is at level %d, and this requires level %d: %s (upgrade all nodes, then run idb cluster finalize)", v.Level.orFirst(), need, need.Features()), nil
 		}
 	}
 	defer s.cacheFirstUser(s.View())
 	data := c.Encode()
 	var (
-		delay retryDelay
-		maybe bool // an earlier attempt may have been applied, or may still be
-		last  error
+		delay     retryDelay
+		uncertain bool // an earlier attempt may have been applied, or may still be
+		last      error
 	)
 	for turn := 0; ; turn++ {
 		node, local := s.target(turn)
@@ -50,35 +50,35 @@ func (s *Service) Propose(ctx context.Context, c Command) (*Result, error) {
 					_, _ = s.Refresh(ctx)
 				}
 				s.catchUp(ctx, r)
-				if maybe && r.Code == api.CodeUnavailable {
+				if uncertain && r.Code == api.CodeUnavailable {
 					// The state machine does not store this result, so an attempt that got no response may still be
 					// applied after this one.
-					return nil, s.gaveUp(true, r.Err())
+					return nil, s.retryError(true, r.Err())
 				}
 				return r, nil
 			}
-			var refusal *api.Error
-			if !maybe && errors.As(err, &refusal) && (refusal.Code == api.CodeDiskFull || refusal.Code == api.CodeFrameTooLarge) {
-				return nil, refusal // a retry would not help before the deadline
+			var rejection *api.Error
+			if !uncertain && errors.As(err, &rejection) && (rejection.Code == api.CodeDiskFull || rejection.Code == api.CodeFrameTooLarge) {
+				return nil, rejection // a retry would not help before the deadline
 			}
-			maybe = maybe || sent
+			uncertain = uncertain || sent
 			last = err
 		}
 		if !delay.wait(ctx) || s.ctx.Err() != nil {
-			return nil, s.gaveUp(maybe, last)
+			return nil, s.retryError(uncertain, last)
 		}
 	}
 }
 
-func (s *Service) gaveUp(maybe bool, last error) error {
-	if s.ctx.Err() != nil && !maybe {
+func (s *Service) retryError(uncertain bool, last error) error {
+	if s.ctx.Err() != nil && !uncertain {
 		return errClosed
 	}
 	reason := "no leader is known"
 	if last != nil {
 		reason = last.Error()
 	}
-	if maybe {
+	if uncertain {
 		return &api.Error{Code: api.CodeOutcomeUnknown, Message: fmt.Sprintf(
 			"the placement group did not respond in time: %s (the change may still be applied; check, then retry)", reason)}
 	}
@@ -127,8 +127,8 @@ func (s *Service) try(
 	if local {
 		log, _ := s.member()
 		r, err := s.proposeInTurn(ctx, log, c, data)
-		var refusal *api.Error
-		return r, !errors.As(err, &refusal), err
+		var rejection *api.Error
+		return r, !errors.As(err, &rejection), err
 	}
 	body, err := s.opts.Peers.Call(ctx, node, api.KindPlacement, data)
 	if err != nil {
@@ -142,13 +142,13 @@ func (s *Service) try(
 }
 
 func proposeTo(ctx context.Context, log Log, data []byte) (*Result, error) {
-	answer, err := log.Propose(ctx, data)
+	response, err := log.Propose(ctx, data)
 	if err != nil {
 		return nil, err
 	}
-	r, ok := answer.(*Result)
+	r, ok := response.(*Result)
 	if !ok {
-		return nil, fmt.Errorf("placement: the log answered %T", answer)
+		return nil, fmt.Errorf("placement: the log answered %T", response)
 	}
 	return r, nil
 }
@@ -156,15 +156,15 @@ func proposeTo(ctx context.Context, log Log, data []byte) (*Result, error) {
 // learnLeader records the leader hint of a rejection. It reports whether the failed request may have been proposed
 // nevertheless.
 func (s *Service) learnLeader(err error) (sent bool) {
-	var refusal *api.Error
+	var rejection *api.Error
 	var lost *api.ConnError
 	switch {
 	case errors.As(err, &lost):
 		s.setLeader("")
 		return lost.Sent
-	case errors.As(err, &refusal):
-		s.setLeader(NodeID(refusal.Leader))
-		return !refusal.Code.Retryable()
+	case errors.As(err, &rejection):
+		s.setLeader(NodeID(rejection.Leader))
+		return !rejection.Code.Retryable()
 	}
 	s.setLeader("")
 	return false // there was no connection
@@ -218,7 +218,7 @@ func (s *Service) refreshOnce(ctx context.Context) error {
 			last = err
 		}
 		if !delay.wait(ctx) {
-			return s.gaveUp(false, last)
+			return s.retryError(false, last)
 		}
 	}
 }
@@ -234,7 +234,7 @@ func (s *Service) refreshFrom(ctx context.Context, node NodeID, local bool) erro
 		s.publish(m.View())
 		return nil
 	}
-	v, err := s.ask(ctx, node, question{fresh: true})
+	v, err := s.requestState(ctx, node, watchRequest{linearizable: true})
 	if err != nil {
 		s.learnLeader(err)
 		return err
@@ -260,7 +260,7 @@ type refreshRun struct {
 	err  error
 }
 
-func (g *refreshGate) do(ctx, life context.Context, bg *sync.WaitGroup, f func(context.Context) error) error {
+func (g *refreshGate) do(ctx, serviceCtx context.Context, bg *sync.WaitGroup, f func(context.Context) error) error {
 	g.mu.Lock()
 	run := g.next
 	if run == nil {
@@ -272,7 +272,7 @@ func (g *refreshGate) do(ctx, life context.Context, bg *sync.WaitGroup, f func(c
 		g.next = run
 		if g.running == nil {
 			bg.Add(1)
-			go g.loop(life, bg, f)
+			go g.loop(serviceCtx, bg, f)
 		}
 	}
 	g.mu.Unlock()
@@ -292,7 +292,7 @@ func (g *refreshGate) close() {
 }
 
 // loop runs refreshes until no caller waits for one.
-func (g *refreshGate) loop(life context.Context, bg *sync.WaitGroup, f func(context.Context) error) {
+func (g *refreshGate) loop(serviceCtx context.Context, bg *sync.WaitGroup, f func(context.Context) error) {
 	defer bg.Done()
 	for {
 		g.mu.Lock()
@@ -302,17 +302,17 @@ func (g *refreshGate) loop(life context.Context, bg *sync.WaitGroup, f func(cont
 		if run == nil {
 			return
 		}
-		run.err = f(life)
+		run.err = f(serviceCtx)
 		close(run.done)
 	}
 }
 
 // watchRequest requests a state that is newer than the log index have. The member holds the request for up to wait. A
 // linearizable request goes to the leader, which first confirms its leadership.
-type question struct {
-	have  uint64
-	wait  time.Duration
-	fresh bool
+type watchRequest struct {
+	have         uint64
+	wait         time.Duration
+	linearizable bool
 	// catalog is the catalog version at have if the watcher accepts log entries (replay.go), and otherwise zero.
 	catalog uint64
 }
@@ -320,25 +320,25 @@ type question struct {
 // maxWait bounds how long a member holds a watchRequest.
 const maxWait = time.Minute
 
-func (q *question) fields(f *codec) {
+func (q *watchRequest) fields(f *codec) {
 	wait := uint64(q.wait.Milliseconds())
 	number(f, &q.have, &wait)
 	set(f, &q.wait, time.Duration(min(wait, uint64(maxWait.Milliseconds())))*time.Millisecond)
-	f.bool(&q.fresh)
+	f.bool(&q.linearizable)
 	if f.more(q.catalog != 0) {
 		number(f, &q.catalog)
 	}
 }
 
-func (q question) encode() []byte { return encodeRecord(kindWait, q.fields) }
+func (q watchRequest) encode() []byte { return encodeRecord(kindWait, q.fields) }
 
-func decodeQuestion(b []byte) (q question, err error) {
+func decodeWatchRequest(b []byte) (q watchRequest, err error) {
 	err = decodeRecord(b, kindWait, q.fields)
 	return q, err
 }
 
 // requestState sends a watchRequest to a member. It returns nil if the member has nothing newer.
-func (s *Service) ask(ctx context.Context, node NodeID, q question) (*View, error) {
+func (s *Service) requestState(ctx context.Context, node NodeID, q watchRequest) (*View, error) {
 	have := s.View()
 	if q.have = have.Applied; have.Level >= Level4 {
 		q.catalog = have.Catalog
@@ -355,7 +355,7 @@ func (s *Service) ask(ctx context.Context, node NodeID, q question) (*View, erro
 			return nil, err
 		}
 		q.wait = 0
-		return s.ask(ctx, node, q) // the downloaded state may be older than the request
+		return s.requestState(ctx, node, q) // the downloaded state may be older than the request
 	}
 	state, err := s.replayer.update(have.State, body)
 	if err != nil {
@@ -375,8 +375,8 @@ func (s *Service) HandlePlacement(ctx context.Context, from NodeID, body []byte)
 		return nil, err
 	}
 	r, err := s.proposeInTurn(ctx, log, &c, body)
-	if refusal, ok := errors.AsType[*api.Error](err); ok {
-		return nil, refusal
+	if rejection, ok := errors.AsType[*api.Error](err); ok {
+		return nil, rejection
 	}
 	if err != nil {
 		return nil, &api.Error{Code: api.CodeOutcomeUnknown, Message: fmt.Sprintf("placement command at %s: %v", s.opts.Self, err)}
@@ -389,11 +389,11 @@ func (s *Service) HandleWait(ctx context.Context, from NodeID, body []byte) ([]b
 	if kindOf(body) == kindPart {
 		return s.encoded.part(body)
 	}
-	q, err := decodeQuestion(body)
+	q, err := decodeWatchRequest(body)
 	if err != nil {
 		return nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("placement question from %s: %v", from, err)}
 	}
-	if q.fresh {
+	if q.linearizable {
 		log, err := s.leading()
 		if err != nil {
 			return nil, err
@@ -405,7 +405,7 @@ func (s *Service) HandleWait(ctx context.Context, from NodeID, body []byte) ([]b
 	m, ended := s.serving()
 	if m == nil {
 		// This node is not a member, but its view may name members that the sender does not know.
-		if v := s.View(); !q.fresh && v.Applied > q.have {
+		if v := s.View(); !q.linearizable && v.Applied > q.have {
 			return s.encoded.response(v, nil, q.have), nil
 		}
 		return nil, s.notLeader()

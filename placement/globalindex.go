@@ -30,12 +30,12 @@ type SetGlobal struct {
 }
 
 func (c *SetGlobal) apply(s *State) *Result {
-	have, at, no := s.indexOf(c.Collection, c.Name)
+	have, at, rejection := s.indexOf(c.Collection, c.Name)
 	if have != nil && have.unbuilt(c.Name) >= 0 {
-		return refuse(api.CodeBadIndex, "%s: the index %s is only a stored definition, and has no entries", c.Collection, c.Name)
+		return reject(api.CodeBadIndex, "%s: the index %s is only a stored definition, and has no entries", c.Collection, c.Name)
 	}
-	if no != nil {
-		return no
+	if rejection != nil {
+		return rejection
 	}
 	x := have.Indexes[at]
 	if x.Spec.Global == c.Global {
@@ -45,11 +45,11 @@ func (c *SetGlobal) apply(s *State) *Result {
 	_, err := index.New(&x.Spec)
 	switch {
 	case err != nil:
-		return refuse(api.CodeBadIndex, "%s: %v", c.Collection, err)
+		return reject(api.CodeBadIndex, "%s: %v", c.Collection, err)
 	case x.Failed != "":
-		return refuse(api.CodeBadIndex, "%s: the build of the index %s has failed (create it again)", c.Collection, c.Name)
+		return reject(api.CodeBadIndex, "%s: the build of the index %s has failed (create it again)", c.Collection, c.Name)
 	case x.Releasing || len(x.Building) > 0 && !x.Converting:
-		return refuse(api.CodeUnavailable, "%s: the index %s is still being built or changed (retry when that is done)", c.Collection, c.Name)
+		return reject(api.CodeUnavailable, "%s: the index %s is still being built or changed (retry when that is done)", c.Collection, c.Name)
 	}
 	if c.Global {
 		x.Converting = true

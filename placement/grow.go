@@ -73,7 +73,7 @@ type Grow struct{ Plan SetGroups }
 
 func (c *Grow) apply(s *State) *Result {
 	if !s.AutoGroups || len(c.Plan.Gone) > 0 {
-		return errPlanAgain()
+		return rejectStalePlan()
 	}
 	return c.Plan.apply(s)
 }

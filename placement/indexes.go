@@ -61,7 +61,7 @@ func (x *Index) Keys() *index.Index { return x.keys }
 
 // HasValueEntries reports whether writes maintain entries by value for the index: it is unique, global or Releasing,
 // and has not failed.
-func (x *Index) Holds() bool { return (x.Spec.ByValue() || x.Releasing) && x.Failed == "" }
+func (x *Index) HasValueEntries() bool { return (x.Spec.ByValue() || x.Releasing) && x.Failed == "" }
 
 // Usable reports whether every group has built the index, and queries may use it.
 func (x *Index) Usable() bool {
@@ -180,35 +180,35 @@ func (s *State) collection(name string) (*Collection, *Result) {
 		return c, nil
 	}
 	if s.ViewNamed(name) != nil {
-		return nil, refuse(api.CodeBadCollection, "%s", IsView(name))
+		return nil, reject(api.CodeBadCollection, "%s", IsView(name))
 	}
-	return nil, refuse(api.CodeCollectionNotFound, "collection %s does not exist", name)
+	return nil, reject(api.CodeCollectionNotFound, "collection %s does not exist", name)
 }
 
 // changeIndexes stores a collection with other indexes. notifyGroups is false for a change that affects only queries.
-func (s *State) changeIndexes(c Collection, to []Index, tell bool) *Result {
+func (s *State) changeIndexes(c Collection, to []Index, notifyGroups bool) *Result {
 	c.Indexes = to
 	s.Catalog++
-	if tell {
+	if notifyGroups {
 		c.IndexesAt = s.Catalog
 	}
 	return s.put(&c)
 }
 
 func (c *CreateIndex) apply(s *State) *Result {
-	have, no := s.collection(c.Collection)
-	if no != nil {
-		return no
+	have, rejection := s.collection(c.Collection)
+	if rejection != nil {
+		return rejection
 	}
 	if c.Unbuilt {
 		return s.createUnbuilt(have, c)
 	}
 	spec := c.Spec
 	if err := CheckIndex(&spec); err != nil {
-		return refuse(api.CodeBadIndex, "%s: %v", c.Collection, err)
+		return reject(api.CodeBadIndex, "%s: %v", c.Collection, err)
 	}
 	if s.Level.orFirst() < Level2 {
-		return refuse(api.CodeUnavailable, "%s: there can be indexes when every node runs this version of idb (retry)", c.Collection)
+		return reject(api.CodeUnavailable, "%s: there can be indexes when every node runs this version of idb (retry)", c.Collection)
 	}
 	if s.Level >= Level5 && c.promotesSuccessor() {
 		return s.promoteSuccessor(c)
@@ -216,7 +216,7 @@ func (c *CreateIndex) apply(s *State) *Result {
 	kept := slices.DeleteFunc(slices.Clone(have.Indexes), func(x Index) bool { return x.Failed != "" && x.Spec.Name == spec.Name })
 	x, ok := have.Index(spec.Name)
 	if c.Replace && (!ok || !spec.IsSearch() || x.Spec.Kind != spec.Kind) {
-		return refuse(api.CodeIndexNotFound, "%s: there is no search index %s of the type %q to replace", c.Collection, spec.Name, spec.Kind)
+		return reject(api.CodeIndexNotFound, "%s: there is no search index %s of the type %q to replace", c.Collection, spec.Name, spec.Kind)
 	}
 	if c.Replace && !x.Spec.Equal(&spec) {
 		kept = slices.DeleteFunc(kept, func(other Index) bool { return other.ID == x.ID })
@@ -236,13 +236,13 @@ func (c *CreateIndex) apply(s *State) *Result {
 		return c.nameTaken(spec.Name)
 	}
 	if other := equalIndex(kept, &spec, s.Level); other != "" {
-		return refuse(api.CodeIndexExists, sameIndexText, c.Collection, other)
+		return reject(api.CodeIndexExists, sameIndexText, c.Collection, other)
 	}
 	if len(kept) >= api.MaxIndexes {
-		return refuse(api.CodeBadIndex, "%s: the collection has %d indexes, which is the limit (drop one first)", c.Collection, len(kept))
+		return reject(api.CodeBadIndex, "%s: the collection has %d indexes, which is the limit (drop one first)", c.Collection, len(kept))
 	}
 	if s.NextIndex >= maxIndexID {
-		return refuse(api.CodeBadIndex, "%s: the cluster has made all indexes that it can number", c.Collection)
+		return reject(api.CodeBadIndex, "%s: the cluster has made all indexes that it can number", c.Collection)
 	}
 	s.NextIndex++
 	x = &Index{ID: s.NextIndex, Spec: spec, CreatedAt: c.Time, Building: s.groupIDs(), Definition: c.Definition}
@@ -265,7 +265,7 @@ const (
 )
 
 func (c *CreateIndex) nameTaken(name string) *Result {
-	return refuse(api.CodeIndexExists, nameTakenText, c.Collection, name)
+	return reject(api.CodeIndexExists, nameTakenText, c.Collection, name)
 }
 
 // equalIndex returns the name of an index that differs from spec only by its name, or "".
@@ -306,7 +306,7 @@ func (s *State) createUnbuilt(have *Collection, c *CreateIndex) *Result {
 		}
 	}
 	if len(have.Unbuilt) >= api.MaxIndexes {
-		return refuse(api.CodeBadIndex, "%s: the collection has %d unbuilt indexes, which is the limit (drop one first)", c.Collection, len(have.Unbuilt))
+		return reject(api.CodeBadIndex, "%s: the collection has %d unbuilt indexes, which is the limit (drop one first)", c.Collection, len(have.Unbuilt))
 	}
 	return s.define(s.alter(have), api.IndexInfo{Spec: c.Spec, CreatedAt: c.Time, Definition: c.Definition, Unbuilt: true})
 }
@@ -337,33 +337,33 @@ func (x *Index) parse() {
 }
 
 // indexOf returns a collection and the position of its index with a name, or a rejection.
-func (s *State) indexOf(collection, name string) (have *Collection, at int, no *Result) {
-	if have, no = s.collection(collection); no != nil {
-		return nil, 0, no
+func (s *State) indexOf(collection, name string) (have *Collection, at int, rejection *Result) {
+	if have, rejection = s.collection(collection); rejection != nil {
+		return nil, 0, rejection
 	}
 	at = slices.IndexFunc(have.Indexes, func(x Index) bool { return x.Spec.Name == name && !x.Dropped && !x.IsOrder() })
 	if at < 0 {
-		return have, at, refuse(api.CodeIndexNotFound, "%s: there is no index %s (idb index list %s names those that there are)", collection, name, collection)
+		return have, at, reject(api.CodeIndexNotFound, "%s: there is no index %s (idb index list %s names those that there are)", collection, name, collection)
 	}
 	return have, at, nil
 }
 
 func (c *DropIndex) apply(s *State) *Result {
-	have, at, no := s.indexOf(c.Collection, c.Name)
+	have, at, rejection := s.indexOf(c.Collection, c.Name)
 	if have != nil && have.unbuilt(c.Name) >= 0 {
 		changed := s.alter(have)
 		changed.Unbuilt = changed.withoutUnbuilt(c.Name)
 		return s.put(changed)
 	}
-	if no != nil {
-		return no
+	if rejection != nil {
+		return rejection
 	}
-	if no := have.rejectIfIndexNeeded(at); no != nil {
-		return no
+	if rejection := have.rejectIfIndexNeeded(at); rejection != nil {
+		return rejection
 	}
 	all := slices.Clone(have.Indexes)
 	x := &all[at]
-	isRead := x.Holds() && len(x.Building) == 0 && (!x.Spec.Unique || s.Level >= Level5)
+	isRead := x.HasValueEntries() && len(x.Building) == 0 && (!x.Spec.Unique || s.Level >= Level5)
 	if isRead && !mutant.On(mutant.GlobalEndsEarly) {
 		x.Dropped, x.Unheard = true, s.groupIDs()
 	} else {
@@ -375,20 +375,20 @@ func (c *DropIndex) apply(s *State) *Result {
 }
 
 func (c *HideIndex) apply(s *State) *Result {
-	have, at, no := s.indexOf(c.Collection, c.Name)
+	have, at, rejection := s.indexOf(c.Collection, c.Name)
 	if have != nil && have.unbuilt(c.Name) >= 0 {
 		x := have.Unbuilt[have.unbuilt(c.Name)]
 		x.Spec.Hidden = c.Hidden
 		return s.define(s.alter(have), x)
 	}
-	if no != nil {
-		return no
+	if rejection != nil {
+		return rejection
 	}
 	if have.Indexes[at].Spec.Hidden == c.Hidden {
 		return &Result{Collection: have.Info()}
 	}
-	if no := have.rejectIfIndexNeeded(at); no != nil {
-		return no
+	if rejection := have.rejectIfIndexNeeded(at); rejection != nil {
+		return rejection
 	}
 	changed := s.alter(have)
 	changed.Indexes = slices.Clone(have.Indexes)
@@ -397,24 +397,24 @@ func (c *HideIndex) apply(s *State) *Result {
 }
 
 func (c *ExpireIndex) apply(s *State) *Result {
-	have, at, no := s.indexOf(c.Collection, c.Name)
-	if no != nil {
-		return no
+	have, at, rejection := s.indexOf(c.Collection, c.Name)
+	if rejection != nil {
+		return rejection
 	}
 	all := slices.Clone(have.Indexes)
 	spec := &all[at].Spec
 	spec.Expires, spec.ExpireAfter = true, c.After
 	if _, err := index.New(spec); err != nil {
-		return refuse(api.CodeBadIndex, "%s: %v", c.Collection, err)
+		return reject(api.CodeBadIndex, "%s: %v", c.Collection, err)
 	}
 	changed := s.alter(have)
 	changed.Indexes = all
 	return s.fence(changed)
 }
 
-func (s *State) indexHeard(c *IndexHeard) *Result {
+func (s *State) confirmIndex(c *IndexHeard) *Result {
 	if c.Index == 0 {
-		return s.descriptorHeard(c)
+		return s.confirmDescriptor(c)
 	}
 	have, all, at := s.numberedIndex(c.Collection, c.Index)
 	if at < 0 || !slices.Contains(all[at].Unheard, c.Group) {
@@ -681,7 +681,7 @@ func (*IndexHeard) traits() traits {
 	return traits{kind: kindIndexHeard, version: indexesVersion, level: Level1}
 }
 
-func (c *IndexHeard) apply(s *State) *Result { return s.indexHeard(c) }
+func (c *IndexHeard) apply(s *State) *Result { return s.confirmIndex(c) }
 
 func (c *IndexFailed) fields(f *codec) {
 	number(f, &c.Collection)

@@ -155,7 +155,7 @@ func TestGlobalIndexLife(t *testing.T) {
 	for _, g := range m.View().Groups {
 		apply(Command{IndexBuilt: &IndexBuilt{Collection: 1, Index: 1, Group: g.ID}})
 	}
-	if x, ok := first(m.View()).Index("a_1"); !ok || !x.Usable() || !x.Holds() {
+	if x, ok := first(m.View()).Index("a_1"); !ok || !x.Usable() || !x.HasValueEntries() {
 		t.Fatalf("a complete index: %+v", x)
 	}
 	apply(Command{DropIndex: &DropIndex{Request: asked(3), Collection: "c", Name: "a_1"}})
@@ -168,7 +168,7 @@ func TestGlobalIndexLife(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := first(copied.View())
-	if x := &c.Indexes[0]; x.Usable() || !x.Holds() || !x.Dropped || len(x.Unheard) != 3 {
+	if x := &c.Indexes[0]; x.Usable() || !x.HasValueEntries() || !x.Dropped || len(x.Unheard) != 3 {
 		t.Errorf("a dropped index: %+v", x)
 	}
 	if x, ok := c.Index("a_1"); ok {

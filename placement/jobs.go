@@ -107,15 +107,15 @@ func (c *SubmitJob) apply(s *State) *Result {
 	}
 	switch {
 	case have == nil && c.Resume:
-		return refuse(api.CodeJobNotFound, "there is no job %s to resume (see idb job list --all)", c.ID)
+		return reject(api.CodeJobNotFound, "there is no job %s to resume (see idb job list --all)", c.ID)
 	case have != nil && (have.Kind != c.Kind || !bytes.Equal(have.Args, c.Args)):
-		return refuse(api.CodeJobExists, "a job %s with other arguments exists (choose another ID)", c.ID)
+		return reject(api.CodeJobExists, "a job %s with other arguments exists (choose another ID)", c.ID)
 	case have != nil && (!c.Resume || have.Active() || have.State == api.JobSucceeded):
 		return &Result{}
 	case active >= s.maxJobs(c.isUrgent()):
-		return refuse(api.CodeTooManyItems, "%d submitted jobs are running, which is the limit (wait for one, or cancel one)", active)
+		return reject(api.CodeTooManyItems, "%d submitted jobs are running, which is the limit (wait for one, or cancel one)", active)
 	case s.sharedSize()+job.size() > s.maxBytes(c.isUrgent()):
-		return refuse(api.CodeTooManyItems, "the catalog has no space for job %s: its limit is %d bytes", c.ID, maxStateBytes)
+		return reject(api.CodeTooManyItems, "the catalog has no space for job %s: its limit is %d bytes", c.ID, maxStateBytes)
 	case have != nil:
 		job.SubmittedAt, job.Checkpoint = have.SubmittedAt, have.Checkpoint
 	}
@@ -125,7 +125,7 @@ func (c *SubmitJob) apply(s *State) *Result {
 func (c *CancelJob) apply(s *State) *Result {
 	have := s.ActiveJob(c.Run)
 	if have == nil {
-		return refuse(api.CodeBadRequest, "the job has already ended")
+		return reject(api.CodeBadRequest, "the job has already ended")
 	}
 	job := *have
 	job.State = api.JobCanceling

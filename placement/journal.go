@@ -39,7 +39,7 @@ func (*CloseJournal) traits() traits {
 func (c *CloseJournal) fields(f *codec) { number(f, &c.To) }
 
 // Covers reports whether the journal has every change after t.
-func (j *Journal) Reaches(t uint64) bool {
+func (j *Journal) Covers(t uint64) bool {
 	return t >= j.From || len(j.Changes) < maxJournal // nothing was evicted yet
 }
 
@@ -53,16 +53,16 @@ func (j *Journal) Latest() uint64 {
 
 // journalNotStarted marks a cluster that has changed its catalog at Level1. Its journal starts with the first change
 // at a later level.
-const journalUnbegun = math.MaxUint64
+const journalNotStarted = math.MaxUint64
 
 // appendJournal adds a change. Its timestamp is above all earlier ones and above Closed, even if the proposer's clock
 // is behind.
-func (s *State) note(at uint64, c api.CatalogChange) {
+func (s *State) appendJournal(at uint64, c api.CatalogChange) {
 	if s.Level < Level2 {
 		return
 	}
 	j := &s.Journal
-	if j.From == journalUnbegun {
+	if j.From == journalNotStarted {
 		j.From = max(at, 1) - 1
 	}
 	last := j.From
@@ -76,14 +76,14 @@ func (s *State) note(at uint64, c api.CatalogChange) {
 	}
 }
 
-func (s *State) noteCollection(at uint64, what api.CatalogEvent, c *Collection) {
-	s.noteChange(at, api.CatalogChange{What: what}, c)
+func (s *State) journalCollection(at uint64, what api.CatalogEvent, c *Collection) {
+	s.journalChange(at, api.CatalogChange{What: what}, c)
 }
 
-func (s *State) noteChange(at uint64, change api.CatalogChange, c *Collection) {
+func (s *State) journalChange(at uint64, change api.CatalogChange, c *Collection) {
 	change.Collection = c.Info()
 	change.Collection.Dropping, change.Collection.HashName = false, ""
-	s.note(at, change)
+	s.appendJournal(at, change)
 }
 
 // Since returns the changes after t.

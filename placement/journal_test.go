@@ -88,7 +88,7 @@ func TestJournalClosed(t *testing.T) {
 	if other := NewMachine(); other.Restore(snapshot) != nil || other.View().Journal.Closed != m.View().Journal.Closed {
 		t.Errorf("restored is %+v", other.View().Journal)
 	}
-	if !m.View().Journal.Reaches(1) {
+	if !m.View().Journal.Covers(1) {
 		t.Error("it has forgotten something")
 	}
 }

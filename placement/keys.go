@@ -38,18 +38,18 @@ func (s *State) createKey(c *SetAccess) *Result {
 	case !s.isKey(key.Name):
 		return badKey(&key)
 	case len(s.Users) == 0:
-		return refuse(api.CodeBadRequest, "the cluster has no users, so it needs no key (create an administrator first: idb user create NAME --role admin)")
+		return reject(api.CodeBadRequest, "the cluster has no users, so it needs no key (create an administrator first: idb user create NAME --role admin)")
 	case exists:
-		return refuse(api.CodeAlreadyExists, "the key %s exists (revoke it, or choose another name)", strings.TrimPrefix(key.Name, api.KeyUserPrefix))
+		return reject(api.CodeAlreadyExists, "the key %s exists (revoke it, or choose another name)", strings.TrimPrefix(key.Name, api.KeyUserPrefix))
 	case len(s.Users) >= MaxUsers:
-		return refuse(api.CodeTooManyItems, "the cluster has %d users and keys, which is the limit", MaxUsers)
+		return reject(api.CodeTooManyItems, "the cluster has %d users and keys, which is the limit", MaxUsers)
 	}
 	return s.putUser(slices.Insert(slices.Clone(s.Users), i, key), i)
 }
 
 func (s *State) revokeKey(user string) *Result {
 	if _, exists := s.User(user); !exists || !s.isKey(user) {
-		return refuse(api.CodeNotFound, "there is no key %s (idb key list has all)", strings.TrimPrefix(user, api.KeyUserPrefix))
+		return reject(api.CodeNotFound, "there is no key %s (idb key list has all)", strings.TrimPrefix(user, api.KeyUserPrefix))
 	}
 	return s.dropUser(user)
 }
@@ -58,9 +58,9 @@ func badKey(u *User) *Result {
 	key, ok := u.Key()
 	switch {
 	case !ok:
-		return refuse(api.CodeBadRequest, "the request for the key %q is malformed", u.Name)
+		return reject(api.CodeBadRequest, "the request for the key %q is malformed", u.Name)
 	case !keyName.MatchString(key.Name):
-		return refuse(api.CodeBadRequest, "invalid key name %q: use 1 to 64 letters, digits, dots, hyphens and underscores", key.Name)
+		return reject(api.CodeBadRequest, "invalid key name %q: use 1 to 64 letters, digits, dots, hyphens and underscores", key.Name)
 	}
 	return nil
 }

@@ -105,7 +105,7 @@ func TestDownload(t *testing.T) {
 				requests++
 				apply(Command{CloseJournal: &CloseJournal{To: requests}})
 			}
-			_, _ = member.HandleWait(t.Context(), "n3", question{}.encode())
+			_, _ = member.HandleWait(t.Context(), "n3", watchRequest{}.encode())
 		}
 		response, err := member.HandleWait(t.Context(), "n2", body)
 		if len(response) > partBytes+100 {

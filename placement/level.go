@@ -66,7 +66,7 @@ const (
 )
 
 // Features describes what a level enables, for messages to users.
-func (l Level) Brings() string {
+func (l Level) Features() string {
 	switch l {
 	case Level2:
 		return "queries, indexes, typed IDs, copies and feeds"
@@ -132,7 +132,7 @@ func (c *Raise) fields(f *codec) {
 // upgradesAutomatically reports whether the level should rise without an operator. That is so only at Level1, once
 // every registered node supports the next level. Data directories of the first release have an older format, so no
 // downgrade is lost. All later levels wait for idb cluster finalize.
-func (s *State) raisesItself() bool {
+func (s *State) upgradesAutomatically() bool {
 	if s.Level.orFirst() > Level1 {
 		return false
 	}
@@ -158,15 +158,15 @@ func (s *State) raise(to Level) *Result {
 		return &Result{} // already raised
 	}
 	if to > s.Level.orFirst()+1 {
-		return refuse(api.CodeBadRequest, "the cluster level is %d and rises by one at a time, not to %d", s.Level.orFirst(), to)
+		return reject(api.CodeBadRequest, "the cluster level is %d and rises by one at a time, not to %d", s.Level.orFirst(), to)
 	}
 	for i := range s.Nodes {
 		if n := &s.Nodes[i]; n.Level.orFirst() < to && !s.Lost(n.ID) {
-			return refuse(api.CodeBadRequest, "node %s reads cluster levels up to %d, not %d (start it with a newer idb)", n.ID, n.Level.orFirst(), to)
+			return reject(api.CodeBadRequest, "node %s reads cluster levels up to %d, not %d (start it with a newer idb)", n.ID, n.Level.orFirst(), to)
 		}
 	}
 	if s.Level.orFirst() < Level2 && s.NextCollection > 0 {
-		s.Journal.From = journalUnbegun
+		s.Journal.From = journalNotStarted
 	}
 	s.Level = to
 	s.Catalog++

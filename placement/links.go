@@ -120,7 +120,7 @@ func (l *Links) rejectWriters(name, constraint string) *Result {
 	for i := range l.All {
 		link := &l.All[i]
 		if constraint != "" && link.HasSeveralWriters(name) {
-			return refuse(api.CodeLinkRejected, "%s: %s cannot hold while link %s lets several clusters write the collection (give the collection an owner in the link)", name, constraint, link.Name)
+			return reject(api.CodeLinkRejected, "%s: %s cannot hold while link %s lets several clusters write the collection (give the collection an owner in the link)", name, constraint, link.Name)
 		}
 	}
 	return nil
@@ -176,11 +176,11 @@ func (s *State) rejectForLinks(c *Command) *Result {
 		return s.rejectLinkedUndrop(c.Undrop)
 	case c.Rename != nil:
 		for _, n := range c.Rename.Names {
-			if no := s.rejectReadOnly(n.From); no != nil {
-				return no
+			if rejection := s.rejectReadOnly(n.From); rejection != nil {
+				return rejection
 			}
-			if no := s.rejectNewName(s.Collections.named(n.From), n.To); no != nil {
-				return no
+			if rejection := s.rejectNewName(s.Collections.named(n.From), n.To); rejection != nil {
+				return rejection
 			}
 		}
 	}
@@ -192,13 +192,13 @@ func (s *State) rejectReadOnly(name string) *Result {
 	if c := s.Collections.named(name); why == "" || c != nil && !c.Replica {
 		return nil
 	}
-	return refuse(api.CodeWriteRejected, "%s: %s", name, why)
+	return reject(api.CodeWriteRejected, "%s: %s", name, why)
 }
 
 // rejectNewName checks a collection, which may be nil, under the name that it is about to get.
 func (s *State) rejectNewName(c *Collection, name string) *Result {
-	if no := s.rejectReadOnly(name); no != nil || c == nil {
-		return no
+	if rejection := s.rejectReadOnly(name); rejection != nil || c == nil {
+		return rejection
 	}
 	return s.Links.rejectWriters(name, s.constraintOf(c))
 }
@@ -235,8 +235,8 @@ func (s *State) rejectLinkedPolicy(c *SetPolicy) *Result {
 	all, _ := reference.Decode(c.Change.Body) // setPolicy reports an invalid one
 	for _, r := range all {
 		for _, name := range []string{c.Collection, r.To} {
-			if no := s.Links.rejectWriters(name, "a reference"); no != nil {
-				return no
+			if rejection := s.Links.rejectWriters(name, "a reference"); rejection != nil {
+				return rejection
 			}
 		}
 	}
@@ -246,11 +246,11 @@ func (s *State) rejectLinkedPolicy(c *SetPolicy) *Result {
 // apply fences the collections that become read-only or writable.
 func (c *SetLinks) apply(s *State) *Result {
 	if c.Links.Version != s.Links.Version {
-		return refuse(api.CodeVersionConflict, "the links have changed meanwhile (retry)")
+		return reject(api.CodeVersionConflict, "the links have changed meanwhile (retry)")
 	}
 	for have := range s.Collections.Prefixed("") {
-		if no := c.Links.rejectWriters(have.Name, s.constraintOf(have)); no != nil {
-			return no
+		if rejection := c.Links.rejectWriters(have.Name, s.constraintOf(have)); rejection != nil {
+			return rejection
 		}
 	}
 	s.Links = c.Links

@@ -42,8 +42,8 @@ type Machine struct {
 	// applying is held during Apply, so that a snapshot has the state, the results and the audit log as of the same
 	// entry.
 	applying sync.Mutex
-	answers  answers  // guarded by applying
-	audit    auditLog // guarded by applying
+	results  resultTable // guarded by applying
+	audit    auditLog    // guarded by applying
 
 	mu      sync.Mutex
 	changed chan struct{} // guarded by mu; closed at the next change
@@ -85,10 +85,10 @@ func (m *Machine) Apply(index uint64, data []byte) (*Result, error) {
 	defer m.applying.Unlock()
 	before := m.View().State
 	next := *before
-	result := m.once(&next, c)
+	result := m.applyOnce(&next, c)
 	if next.Epoch != before.Epoch || next.Catalog != before.Catalog || next.Journal.Closed != before.Journal.Closed {
 		next.Applied = index
-		m.remember(before, index, &c, data)
+		m.retainEntry(before, index, &c, data)
 		m.publish(&next)
 	}
 	result.Epoch, result.Catalog = next.Epoch, next.Catalog
@@ -100,12 +100,12 @@ const maxMessageBytes = 4 << 10
 
 // applyOnce runs a command, or returns the stored result of an earlier attempt of the same request. A result with
 // CodeUnavailable is not stored, because it decides nothing and a retry may succeed.
-func (m *Machine) once(s *State, c Command) *Result {
+func (m *Machine) applyOnce(s *State, c Command) *Result {
 	id, kind, name, ok := c.request()
 	if !ok || s.ClusterID == "" {
 		return m.step(s, &c)
 	}
-	if r := m.answers.find(id, kind, name); r != nil {
+	if r := m.results.find(id, kind, name); r != nil {
 		return r
 	}
 	r := m.step(s, &c)
@@ -113,7 +113,7 @@ func (m *Machine) once(s *State, c Command) *Result {
 		r.Message = audit.Clean(r.Message, maxMessageBytes)
 	}
 	if r.Code != api.CodeUnavailable {
-		m.answers.keep(id, kind, name, r)
+		m.results.store(id, kind, name, r)
 	}
 	return r
 }
@@ -121,11 +121,11 @@ func (m *Machine) once(s *State, c Command) *Result {
 // step changes the state and the audit log.
 func (m *Machine) step(s *State, c *Command) *Result {
 	if c.Record != nil {
-		m.audit.take(c.Record, &s.Settings)
+		m.audit.addBatch(c.Record, &s.Settings)
 		return &Result{}
 	}
 	if c.AgeAudit != nil {
-		m.audit.grow(c.AgeAudit, s)
+		m.audit.expire(c.AgeAudit, s)
 		return &Result{}
 	}
 	auditedAll := s.Settings.AuditAll
@@ -140,49 +140,49 @@ func (m *Machine) step(s *State, c *Command) *Result {
 // run applies a command to the state, and records the catalog revisions that it causes.
 func (s *State) run(c *Command) *Result {
 	before := *s
-	r := s.within(*c)
+	r := s.stepWithinLimits(*c)
 	s.revise(&before, c)
 	return r
 }
 
 // stepWithinLimits is step, but it rejects a command that would exceed a size limit or a quota. All replicas must
 // agree, so the decision depends only on the state.
-func (s *State) within(c Command) *Result {
+func (s *State) stepWithinLimits(c Command) *Result {
 	// Names grow when a rename finishes, which cannot be rejected. So the next rename is rejected instead, before the
 	// list of collections exceeds a frame.
 	if c.Rename != nil && s.Level >= Level5 && s.sharedSize() > s.maxBytes(true) {
-		return refuse(api.CodeTooManyItems, "the catalog has no space for new names (first drop some collections)")
+		return reject(api.CodeTooManyItems, "the catalog has no space for new names (first drop some collections)")
 	}
 	before := *s
 	r := s.step(c)
 	if s.Level < Level3 || r.Code != api.CodeOK || s.Catalog == before.Catalog || !c.creates() {
 		return r
 	}
-	var no *Result
+	var rejection *Result
 	if s.Level >= Level5 {
 		payer := s.charge(&before, &c, CollectionID(r.Collection.ID))
-		no = s.rejectForQuotas(&before, &c, payer)
+		rejection = s.rejectForQuotas(&before, &c, payer)
 	}
-	if no == nil && c.grows() {
-		no = s.rejectForSize(&before, s.maxBytes(c.isUrgent()))
+	if rejection == nil && c.grows() {
+		rejection = s.rejectForSize(&before, s.maxBytes(c.isUrgent()))
 	}
-	if no != nil {
+	if rejection != nil {
 		*s = before
-		return no
+		return rejection
 	}
 	return r
 }
 
 func (s *State) rejectForSize(before *State, limit int) *Result {
 	if size := s.definitionsSize(); size > max(maxDefinitionBytes, before.definitionsSize()) {
-		return refuse(api.CodeTooManyItems, "the cluster's indexes and policies would take %d bytes together, "+
+		return reject(api.CodeTooManyItems, "the cluster's indexes and policies would take %d bytes together, "+
 			"and at most %d are possible (first drop some that nobody needs)", size, maxDefinitionBytes)
 	}
 	size := s.sharedSize()
 	if size <= limit || size <= before.sharedSize() {
 		return nil
 	}
-	return refuse(api.CodeTooManyItems, "the cluster's collections, indexes, users and roles would take %d bytes together, "+
+	return reject(api.CodeTooManyItems, "the cluster's collections, indexes, users and roles would take %d bytes together, "+
 		"and at most %d are possible (first drop some that nobody needs)", size, limit)
 }
 
@@ -190,7 +190,7 @@ func (s *State) rejectForSize(before *State, limit int) *Result {
 func (m *Machine) Snapshot() ([]byte, error) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
-	return encodeSnapshot(m.View().State, &m.answers, &m.audit), nil
+	return encodeSnapshot(m.View().State, &m.results, &m.audit), nil
 }
 
 // Restore replaces the state with a snapshot. After an error the state is unchanged.
@@ -201,7 +201,7 @@ func (m *Machine) Restore(snapshot []byte) error {
 	}
 	m.applying.Lock()
 	defer m.applying.Unlock()
-	m.answers, m.audit = a, l
+	m.results, m.audit = a, l
 	m.mu.Lock()
 	m.recent = nil
 	m.mu.Unlock()
@@ -225,15 +225,15 @@ func (s *State) step(c Command) *Result {
 		return op.apply(s)
 	}
 	if s.ClusterID == "" {
-		return refuse(api.CodeNotInitialised, "the cluster is not initialised yet (run idb cluster init)")
+		return reject(api.CodeNotInitialised, "the cluster is not initialised yet (run idb cluster init)")
 	}
 	if _, kind, name, _ := c.request(); kind != kindSetAccess && kind != kindProvision {
-		if no := s.reserved(name); no != nil {
-			return no
+		if rejection := s.rejectReservedName(name); rejection != nil {
+			return rejection
 		}
 	}
-	if no := s.rejectForLinks(&c); no != nil {
-		return no
+	if rejection := s.rejectForLinks(&c); rejection != nil {
+		return rejection
 	}
 	if op == nil {
 		return rejectEmpty()
@@ -247,9 +247,9 @@ func (s *State) step(c Command) *Result {
 	return op.apply(s)
 }
 
-func rejectEmpty() *Result { return refuse(api.CodeBadRequest, "the placement command is empty") }
+func rejectEmpty() *Result { return reject(api.CodeBadRequest, "the placement command is empty") }
 
-func refuse(code api.Code, format string, args ...any) *Result {
+func reject(code api.Code, format string, args ...any) *Result {
 	return &Result{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 

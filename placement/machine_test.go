@@ -425,7 +425,7 @@ func TestAnswersAreBounded(t *testing.T) {
 	drop := func(time uint64, random byte) *Result {
 		return apply(Command{DropCollection: &DropCollection{Request: api.RequestID{Time: time, Random: [16]byte{random}}, Name: "x"}})
 	}
-	for i := range uint64(MaxAnswers) {
+	for i := range uint64(MaxStoredResults) {
 		if r := drop(10+i, 1); r.Code != api.CodeCollectionNotFound {
 			t.Fatalf("request %d: %+v", i, r)
 		}
@@ -450,25 +450,25 @@ func TestAnswersAreBounded(t *testing.T) {
 			t.Errorf("%d: request of time %d: %+v", i, c.time, r)
 		}
 	}
-	if len(m.answers.list) != MaxAnswers {
-		t.Errorf("%d answers are remembered", len(m.answers.list))
+	if len(m.results.list) != MaxStoredResults {
+		t.Errorf("%d answers are remembered", len(m.results.list))
 	}
 	b, err := m.Snapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if other := NewMachine(); other.Restore(b) != nil || !reflect.DeepEqual(other.answers, m.answers) {
+	if other := NewMachine(); other.Restore(b) != nil || !reflect.DeepEqual(other.results, m.results) {
 		t.Error("the answers are not in the snapshot")
 	}
-	long := make([]answered, MaxAnswers+1)
+	long := make([]storedResult, MaxStoredResults+1)
 	for i := range long {
 		long[i].id.Time = uint64(i)
 	}
-	if err := NewMachine().Restore(encodeSnapshot(m.View().State, &answers{list: long}, &auditLog{})); !errors.Is(err, ErrDamaged) {
+	if err := NewMachine().Restore(encodeSnapshot(m.View().State, &resultTable{list: long}, &auditLog{})); !errors.Is(err, ErrDamaged) {
 		t.Errorf("too many answers: %v", err)
 	}
-	long = []answered{{id: api.RequestID{Time: 2}}, {id: api.RequestID{Time: 1}}}
-	if err := NewMachine().Restore(encodeSnapshot(m.View().State, &answers{list: long}, &auditLog{})); !errors.Is(err, ErrDamaged) {
+	long = []storedResult{{id: api.RequestID{Time: 2}}, {id: api.RequestID{Time: 1}}}
+	if err := NewMachine().Restore(encodeSnapshot(m.View().State, &resultTable{list: long}, &auditLog{})); !errors.Is(err, ErrDamaged) {
 		t.Errorf("answers out of order: %v", err)
 	}
 }
@@ -485,7 +485,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(snapshot)
 	f.Add(statePart{checksum: 1, size: 5, offset: 2, data: []byte("ate")}.encode())
 	f.Add((&Result{Code: 1, Message: "m"}).Encode())
-	f.Add(question{have: 3, wait: 5e9, fresh: true}.encode())
+	f.Add(watchRequest{have: 3, wait: 5e9, linearizable: true}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, err := DecodeCommand(b); err == nil {
 			again, err := DecodeCommand(c.Encode())
@@ -514,7 +514,7 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 		_, _ = DecodeResult(b)
-		_, _ = decodeQuestion(b)
+		_, _ = decodeWatchRequest(b)
 		if p, err := decodePart(b); err == nil {
 			again, err := decodePart(p.encode())
 			if err != nil || !reflect.DeepEqual(p, again) {

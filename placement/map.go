@@ -177,7 +177,7 @@ func (l *leveller) level() {
 		l.addLoad(g, 0)
 	}
 	for _, p := range loose {
-		l.give(p)
+		l.assign(p)
 	}
 	// Groups above the bound give up partitions in three passes: those whose target is below the floor, those whose
 	// target is below the bound, and then any.
@@ -191,7 +191,7 @@ func (l *leveller) level() {
 				continue
 			}
 			l.addLoad(g, -1)
-			l.give(PartitionID(p))
+			l.assign(PartitionID(p))
 		}
 	}
 	l.fill()
@@ -199,7 +199,7 @@ func (l *leveller) level() {
 
 // assign chooses the owner of an unassigned partition. That is its target, unless the target is full or only other
 // groups are below the floor. Then it is the emptiest group.
-func (l *leveller) give(p PartitionID) {
+func (l *leveller) assign(p PartitionID) {
 	least, to := l.emptiest.First(), l.target[p]
 	switch {
 	case l.load[to] < l.floor:

@@ -136,16 +136,16 @@ func (s *State) WaitingNode(id NodeID) (Node, bool) {
 
 func (s *State) await(n Node) *Result {
 	if s.Level < Level2 {
-		return refuse(api.CodeUnavailable, "the cluster takes no new nodes while some of its nodes run an older version (upgrade them, then retry)")
+		return reject(api.CodeUnavailable, "the cluster takes no new nodes while some of its nodes run an older version (upgrade them, then retry)")
 	}
 	if known, ok := s.Node(n.ID); ok && known.Incarnation == n.Incarnation {
 		return &Result{} // already admitted
 	}
 	if n.ID == "" || n.Incarnation == "" || n.PeerAddr == "" {
-		return refuse(api.CodeBadClusterRequest, "a node that wants to join must say its ID, incarnation and peer address; it said %q, %q, %q", n.ID, n.Incarnation, n.PeerAddr)
+		return reject(api.CodeBadClusterRequest, "a node that wants to join must say its ID, incarnation and peer address; it said %q, %q, %q", n.ID, n.Incarnation, n.PeerAddr)
 	}
-	if no := s.outdated(&n); no != nil {
-		return no
+	if rejection := s.rejectOutdated(&n); rejection != nil {
+		return rejection
 	}
 	i, found := slices.BinarySearchFunc(s.Waiting, n.ID, func(a Node, id NodeID) int { return strings.Compare(string(a.ID), string(id)) })
 	switch {
@@ -155,7 +155,7 @@ func (s *State) await(n Node) *Result {
 		s.Waiting = slices.Clone(s.Waiting)
 		s.Waiting[i] = n
 	case len(s.Waiting)+len(s.Nodes) >= s.Level.maxNodes():
-		return refuse(api.CodeBadClusterRequest, "the cluster has %d nodes and %d that wait, the limit is %d", len(s.Nodes), len(s.Waiting), s.Level.maxNodes())
+		return reject(api.CodeBadClusterRequest, "the cluster has %d nodes and %d that wait, the limit is %d", len(s.Nodes), len(s.Waiting), s.Level.maxNodes())
 	default:
 		s.Waiting = slices.Insert(slices.Clone(s.Waiting), i, n)
 	}
@@ -164,25 +164,25 @@ func (s *State) await(n Node) *Result {
 }
 
 // rejectOutdated rejects a new node whose build does not support the cluster's level.
-func (s *State) outdated(n *Node) *Result {
+func (s *State) rejectOutdated(n *Node) *Result {
 	if n.Level.orFirst() >= s.Level {
 		return nil
 	}
-	return refuse(api.CodeBadClusterRequest, "node %s reads cluster levels up to %d, and the cluster is at %d (start it with the cluster's version of idb)", n.ID, n.Level.orFirst(), s.Level)
+	return reject(api.CodeBadClusterRequest, "node %s reads cluster levels up to %d, and the cluster is at %d (start it with the cluster's version of idb)", n.ID, n.Level.orFirst(), s.Level)
 }
 
 // rejectStalePlan rejects a plan that was made for an older state. The result is not stored, so the proposer can plan
 // again under the same request ID.
-func errPlanAgain() *Result {
-	return refuse(api.CodeUnavailable, "the cluster changed while this was planned (retry)")
+func rejectStalePlan() *Result {
+	return reject(api.CodeUnavailable, "the cluster changed while this was planned (retry)")
 }
 
 func (s *State) arrange(c *Arrange) *Result {
 	if s.Level < Level2 {
-		return refuse(api.CodeUnavailable, "replicas cannot be moved or rebuilt while some nodes run an older version (upgrade them, then retry)")
+		return reject(api.CodeUnavailable, "replicas cannot be moved or rebuilt while some nodes run an older version (upgrade them, then retry)")
 	}
 	if c.Epoch != s.Epoch && !mutant.On(mutant.PlanOutdated) || len(c.Groups) != len(s.Groups) {
-		return errPlanAgain()
+		return rejectStalePlan()
 	}
 	next := *s
 	fresh := map[NodeID]bool{} // known nodes that return with an empty disk
@@ -190,10 +190,11 @@ func (s *State) arrange(c *Arrange) *Result {
 	for _, a := range c.Admit {
 		n, ok := next.WaitingNode(a.ID)
 		if !ok || n.Incarnation != a.Incarnation && !mutant.On(mutant.AnotherAdmitted) {
-			return errPlanAgain()
+			return rejectStalePlan()
 		}
-		if no := s.outdated(&n); no != nil && s.Level >= Level3 { // the level has risen while it waited
-			return no
+		// The level has risen while it waited.
+		if rejection := s.rejectOutdated(&n); rejection != nil && s.Level >= Level3 {
+			return rejection
 		}
 		next.Waiting = slices.DeleteFunc(next.Waiting, func(w Node) bool { return w.ID == a.ID })
 		i, found := slices.BinarySearchFunc(next.Nodes, a.ID, func(n Node, id NodeID) int { return strings.Compare(string(n.ID), string(id)) })
@@ -207,21 +208,21 @@ func (s *State) arrange(c *Arrange) *Result {
 	next.Groups = slices.Clone(s.Groups)
 	for i := range next.Groups {
 		if next.Groups[i].ID != c.Groups[i].ID {
-			return errPlanAgain()
+			return rejectStalePlan()
 		}
 		next.Groups[i].Replicas, next.Groups[i].Preferred = c.Groups[i].Replicas, c.Groups[i].Preferred
 	}
 	for _, id := range append([]GroupID{0}, idsOf(s.Groups)...) {
-		refusal := next.arrangeGroup(s, id, fresh, c.Rebuild)
-		if id != 0 && s.unused(id) && (refusal != nil && refusal.Code == api.CodeNoMajority || next.losesVoters(s, id)) {
-			next.giveUp(id)
+		rejection := next.arrangeGroup(s, id, fresh, c.Rebuild)
+		if id != 0 && s.unused(id) && (rejection != nil && rejection.Code == api.CodeNoMajority || next.losesVoters(s, id)) {
+			next.abandonGroup(id)
 			continue
 		}
-		if refusal != nil {
-			return refusal
+		if rejection != nil {
+			return rejection
 		}
 	}
-	next.dismiss()
+	next.removeDrainedNodes()
 	next.Epoch++
 	next.Catalog++
 	*s = next
@@ -240,13 +241,13 @@ func idsOf(gs []Group) []GroupID {
 func (s *State) arrangeGroup(old *State, id GroupID, fresh map[NodeID]bool, rebuild []ReplicaID) *Result {
 	was, now := old.ReplicasOf(id), s.ReplicasOf(id)
 	if len(now) == 0 || len(now) > MaxReplicas {
-		return refuse(api.CodeBadClusterRequest, "%s would have %d replicas; it needs 1 to %d", id, len(now), MaxReplicas)
+		return reject(api.CodeBadClusterRequest, "%s would have %d replicas; it needs 1 to %d", id, len(now), MaxReplicas)
 	}
 	voters, lost := 0, 0
 	for _, n := range old.nodesOf(id, now) {
 		r := old.ReplicaState(id, n)
 		had, wanted := slices.Contains(was, n), slices.Contains(now, n)
-		anew := fresh[n] || slices.Contains(rebuild, ReplicaID{id, n})
+		rebuilt := fresh[n] || slices.Contains(rebuild, ReplicaID{id, n})
 		// A leaving replica counts as a voter only if it is wanted again, because it may have been removed already,
 		// or may never have been promoted.
 		votes := (had && !r.Joining || !had && wanted && r.Leaving) && (!old.Lost(n) || mutant.On(mutant.LostVotes))
@@ -255,8 +256,8 @@ func (s *State) arrangeGroup(old *State, id GroupID, fresh map[NodeID]bool, rebu
 		}
 		switch {
 		case wanted && !slices.ContainsFunc(s.Nodes, func(x Node) bool { return x.ID == n }):
-			return refuse(api.CodeBadClusterRequest, "%s would have a replica on %s, which is no node of the cluster", id, n)
-		case had && wanted && !anew, !had && !wanted:
+			return reject(api.CodeBadClusterRequest, "%s would have a replica on %s, which is no node of the cluster", id, n)
+		case had && wanted && !rebuilt, !had && !wanted:
 			continue
 		case wanted:
 			// The node's former replica, if there is one, is removed first.
@@ -272,7 +273,7 @@ func (s *State) arrangeGroup(old *State, id GroupID, fresh map[NodeID]bool, rebu
 		s.setReplica(r)
 	}
 	if lost > 0 && 2*(voters-lost) <= voters && !mutant.On(mutant.MajorityRebuilt) {
-		return refuse(api.CodeNoMajority, "%s has %d replicas that vote, and %d of them would begin empty: without a majority of the others the group could lose acknowledged writes (wait until other replicas are rebuilt, see idb cluster status)", id, voters, lost)
+		return reject(api.CodeNoMajority, "%s has %d replicas that vote, and %d of them would begin empty: without a majority of the others the group could lose acknowledged writes (wait until other replicas are rebuilt, see idb cluster status)", id, voters, lost)
 	}
 	return nil
 }
@@ -308,15 +309,15 @@ func (s *State) settle(c *Settle) *Result {
 	if !r.Joining && !r.Leaving && !slices.Contains(s.ReplicasOf(r.Group), r.Node) {
 		s.Replicas = slices.Delete(s.Replicas, i, i+1)
 	}
-	s.dismiss()
+	s.removeDrainedNodes()
 	s.Catalog++
 	return &Result{}
 }
 
 // removeDrainedNodes removes the nodes of s.Removed that have no replica. That includes nodes that only wait to join.
-func (s *State) dismiss() {
+func (s *State) removeDrainedNodes() {
 	for _, id := range s.Removed {
-		if s.holds(id) && !mutant.On(mutant.DismissedEarly) {
+		if s.hasReplicaOn(id) && !mutant.On(mutant.DismissedEarly) {
 			continue
 		}
 		is := func(n NodeID) bool { return n == id }
@@ -330,7 +331,7 @@ func (s *State) dismiss() {
 }
 
 // hasReplicaOn reports whether a node has a replica, or should have one.
-func (s *State) holds(id NodeID) bool {
+func (s *State) hasReplicaOn(id NodeID) bool {
 	return slices.Contains(s.Members, id) ||
 		slices.ContainsFunc(s.Groups, func(g Group) bool { return g.Has(id) }) ||
 		slices.ContainsFunc(s.Replicas, func(r ReplicaState) bool { return r.Node == id })
@@ -352,7 +353,7 @@ func (s *State) checkMembers() error {
 }
 
 // hasMembershipChanges reports whether the state needs a record of membersVersion.
-func (s *State) changed() bool {
+func (s *State) hasMembershipChanges() bool {
 	return s.Generation != 0 || len(s.Waiting) > 0 || len(s.Drained) > 0
 }
 

@@ -152,10 +152,10 @@ func (w *world) step(rng *rand.Rand) bool {
 		}
 		voters := slices.DeleteFunc(slices.Clone(w.confs[g]), func(s Server) bool { return !s.Voter || w.lost[s.Node] })
 		leader := voters[rng.IntN(len(voters))].Node
-		building := map[NodeID]Building{}
+		building := map[NodeID]BuildProgress{}
 		for n, generation := range v.Builds(g) {
 			if id := (ReplicaID{g, n}); w.runs[id] == generation {
-				building[n] = Begun
+				building[n] = Started
 				if w.whole[id] {
 					building[n] = Complete
 				}
@@ -164,7 +164,7 @@ func (w *world) step(rng *rand.Rand) bool {
 		c := v.NextChange(g, leader, w.confs[g], building)
 		at := slices.IndexFunc(w.confs[g], func(s Server) bool { return s.Node == c.Server.Node })
 		conf := slices.Clone(w.confs[g])
-		switch c.Act {
+		switch c.Action {
 		case Nothing:
 			for _, n := range slices.Sorted(maps.Keys(building)) { // the leader's entries arrive
 				if id := (ReplicaID{g, n}); !w.whole[id] && slices.ContainsFunc(conf, func(s Server) bool { return s.Node == n }) {
@@ -173,7 +173,7 @@ func (w *world) step(rng *rand.Rand) bool {
 				}
 			}
 			continue
-		case HandOver:
+		case TransferLeadership:
 			if len(voters) == 1 {
 				w.t.Fatalf("%s is to hand over, and there is nobody: %v", g, conf)
 			}
@@ -246,7 +246,7 @@ func (w *world) settle(rng *rand.Rand) {
 		}
 	}
 	for _, n := range v.Drained {
-		if v.holds(n) {
+		if v.hasReplicaOn(n) {
 			w.t.Errorf("%s is drained and has replicas", n)
 		}
 	}

@@ -25,7 +25,7 @@ type Mirror struct {
 
 func (c *Mirror) apply(s *State) *Result {
 	if c.Links != s.Links.Version || !s.Links.IsFrozen() {
-		return refuse(api.CodeVersionConflict, "the links have changed meanwhile")
+		return reject(api.CodeVersionConflict, "the links have changed meanwhile")
 	}
 	before := *s
 	result := c.change(s)
@@ -67,9 +67,9 @@ func (s *State) mirrorCreation(info *api.CollectionInfo, at uint64) *Result {
 }
 
 func (s *State) mirrorDefinition(want *api.Descriptor, at uint64) *Result {
-	have, no := s.collection(want.Collection.Name)
-	if no != nil {
-		return no
+	have, rejection := s.collection(want.Collection.Name)
+	if rejection != nil {
+		return rejection
 	}
 	// A reference would keep its index from being replaced.
 	unbound := *have
@@ -85,7 +85,7 @@ func (s *State) mirrorDefinition(want *api.Descriptor, at uint64) *Result {
 	}
 	changed := c.mirrorPolicies(want.Policies, at)
 	if len(changed) > 0 {
-		s.noteCollection(at, api.CatalogAltered, c)
+		s.journalCollection(at, api.CatalogAltered, c)
 	}
 	if slices.Contains(changed, api.PolicyAccess) || slices.Contains(changed, api.PolicyCollation) { // reads must observe them too
 		return s.bind(c)
@@ -169,17 +169,17 @@ func (s *State) mirrorNames(names []NewName, at uint64) *Result {
 	for _, n := range names {
 		c := s.Collections.byID.Get(n.Number)
 		if c == nil || c.Dropping() || c.Renaming != nil || all[c.ID] != nil {
-			return refuse(api.CodeVersionConflict, "collection %d has changed meanwhile", n.Number)
+			return reject(api.CodeVersionConflict, "collection %d has changed meanwhile", n.Number)
 		}
 		all[c.ID] = c
 	}
 	renames := slices.DeleteFunc(slices.Clone(names), func(n NewName) bool { return n.To == "" })
 	for _, n := range renames {
 		if holder := s.Collections.live.Get(n.To); holder != nil && all[holder.ID] == nil {
-			return refuse(api.CodeCollectionExists, "this cluster has a collection %s that no link may replace (rename it at the primary)", n.To)
+			return reject(api.CodeCollectionExists, "this cluster has a collection %s that no link may replace (rename it at the primary)", n.To)
 		}
-		if no := s.available(n.To); no != nil {
-			return no
+		if rejection := s.rejectUnavailableName(n.To); rejection != nil {
+			return rejection
 		}
 	}
 	began := s.Catalog + 1
@@ -204,7 +204,7 @@ func (s *State) mirrorDrop(c *Collection, at uint64) {
 		return
 	}
 	s.leaveNameByDrop(c) // if that exceeds the limit, the primary has kept nothing either
-	s.keptDrop(c, at)
+	s.beginRetainingDrop(c, at)
 	s.revise(&before, &Command{DropCollection: drop})
 }
 

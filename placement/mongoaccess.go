@@ -28,11 +28,11 @@ func (c *SetAccess) needsLevel5() bool {
 
 // namedPermissions returns the permissions that messages and audit records name. An older gateway can propose the
 // insert permission below Level5, and all replicas must describe that change as the older ones do.
-func (s *State) namedRights(rights api.Rights) api.Rights {
+func (s *State) namedPermissions(permissions api.Rights) api.Rights {
 	if s.Level < Level5 {
-		return rights &^ api.RightInsert
+		return permissions &^ api.RightInsert
 	}
-	return rights
+	return permissions
 }
 
 // badUserName is badAccessName for a user.
@@ -42,7 +42,7 @@ func (s *State) badUserName(name string) *Result {
 	}
 	if badAccessName("user", strings.ReplaceAll(name, "@", "_")) != nil {
 		const rule = "a user cannot be called %q: choose 1 to %d bytes without spaces, quotes, commas and any of / :"
-		return refuse(api.CodeBadRequest, rule, name, MaxAccessName)
+		return reject(api.CodeBadRequest, rule, name, MaxAccessName)
 	}
 	return nil
 }
@@ -58,7 +58,7 @@ func (s *State) replaceRole(c *SetAccess) *Result {
 	}
 	have, exists := s.Role(c.Role.Name)
 	if !exists || len(c.All.Roles) != 1 || !equalRoles(have, &c.All.Roles[0]) {
-		return refuse(api.CodeVersionConflict, "the role %s has changed meanwhile (re-read and retry)", c.Role.Name)
+		return reject(api.CodeVersionConflict, "the role %s has changed meanwhile (re-read and retry)", c.Role.Name)
 	}
 	return s.setRole(c)
 }

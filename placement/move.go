@@ -103,10 +103,10 @@ func (s *State) MoveOf(p PartitionID) *Move {
 
 // BuildsValueIndex reports whether a unique or global index is being built. Each group creates the entries for its
 // own documents, so both groups could skip a partition that moved meanwhile.
-func (s *State) BuildsValues() bool {
+func (s *State) BuildsValueIndex() bool {
 	for c := range s.Collections.Unsettled() {
 		for j := range c.Indexes {
-			if x := &c.Indexes[j]; x.Holds() && !x.Dropped && len(x.Building) > 0 {
+			if x := &c.Indexes[j]; x.HasValueEntries() && !x.Dropped && len(x.Building) > 0 {
 				return true
 			}
 		}
@@ -116,23 +116,23 @@ func (s *State) BuildsValues() bool {
 
 func (s *State) startMoves(c *StartMoves) *Result {
 	if s.Level < Level2 {
-		return refuse(api.CodeUnavailable, "partitions cannot move while some nodes run an older version (upgrade them, then retry)")
+		return reject(api.CodeUnavailable, "partitions cannot move while some nodes run an older version (upgrade them, then retry)")
 	}
 	next := *s
 	next.Moves = slices.Clone(s.Moves)
 	for _, o := range c.Moves {
 		if int(o.Partition) >= len(s.Owners) {
-			return refuse(api.CodeBadClusterRequest, "there is no partition %d; the cluster has %d, from 0 on", o.Partition, len(s.Owners))
+			return reject(api.CodeBadClusterRequest, "there is no partition %d; the cluster has %d, from 0 on", o.Partition, len(s.Owners))
 		}
 		if _, ok := s.Group(o.To); !ok || slices.Contains(s.Ending, o.To) {
-			return refuse(api.CodeBadClusterRequest, "there is no shard group %s (idb cluster status lists them)", o.To)
+			return reject(api.CodeBadClusterRequest, "there is no shard group %s (idb cluster status lists them)", o.To)
 		}
 		from := s.Owners[o.Partition]
 		if m := next.MoveOf(o.Partition); m != nil {
 			if m.Phase == MoveCopying && m.To == o.To || m.Phase == MoveAborted && m.Again && m.To == o.To {
 				continue // already moving there
 			}
-			return refuse(api.CodeUnavailable, "partition %d is moving from %s to %s (wait until it is there)", o.Partition, m.From, m.To)
+			return reject(api.CodeUnavailable, "partition %d is moving from %s to %s (wait until it is there)", o.Partition, m.From, m.To)
 		}
 		if from == o.To {
 			continue
@@ -160,20 +160,20 @@ func (s *State) findMove(number uint64) int {
 func (c *EndMove) apply(s *State) *Result {
 	i := s.findMove(c.Number)
 	if i < 0 {
-		return refuse(api.CodeBadClusterRequest, "move %d has ended", c.Number)
+		return reject(api.CodeBadClusterRequest, "move %d has ended", c.Number)
 	}
 	m := s.Moves[i]
 	if m.Phase != MoveCopying {
 		if c.Commit == (m.Phase == MoveCommitted) {
 			return &Result{}
 		}
-		return refuse(api.CodeBadClusterRequest, "move %d of partition %d was %s", c.Number, m.Partition, m.Phase)
+		return reject(api.CodeBadClusterRequest, "move %d of partition %d was %s", c.Number, m.Partition, m.Phase)
 	}
-	if c.Commit && s.BuildsValues() && !mutant.On(mutant.MoveBesideValues) {
-		return refuse(api.CodeUnavailable, "a unique or global index is being built (retry when that is done)")
+	if c.Commit && s.BuildsValueIndex() && !mutant.On(mutant.MoveBesideValues) {
+		return reject(api.CodeUnavailable, "a unique or global index is being built (retry when that is done)")
 	}
-	if c.Commit && !s.Takes(m.To) {
-		return refuse(api.CodeUnavailable, "%s has too few replicas that vote (retry when it has a majority)", m.To)
+	if c.Commit && !s.AcceptsPartitions(m.To) {
+		return reject(api.CodeUnavailable, "%s has too few replicas that vote (retry when it has a majority)", m.To)
 	}
 	m.Phase, m.Done = MoveAborted, nil
 	if c.Commit {
@@ -230,7 +230,7 @@ func (c *MoveDone) apply(s *State) *Result {
 const movesSection = 64 // differs from every version byte of the optional journal before it
 
 func (f *codec) moves(s *State) {
-	if !f.finalSection(movesSection, s.NextMove != 0 || s.NextGroup != 0 || s.Balance.known()) {
+	if !f.finalSection(movesSection, s.NextMove != 0 || s.NextGroup != 0 || s.Balance.isSet()) {
 		return
 	}
 	number(f, &s.NextMove)

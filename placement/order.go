@@ -58,11 +58,11 @@ func (c *Collection) lacksOrderIndex() bool {
 func (s *State) rejectOrder(c *Collection) *Result {
 	switch o := c.Options; {
 	case o.CappedDocuments > 0 && !o.Capped():
-		return refuse(api.CodeBadCollection, "%s: a limit on the number of documents needs a capped size", c.Name)
+		return reject(api.CodeBadCollection, "%s: a limit on the number of documents needs a capped size", c.Name)
 	case o.Capped() && (c.Policy(api.PolicyStreams) != nil || c.Policy(api.PolicyMaterialized) != nil || len(s.Collections.Referrers(c.Name)) > 0):
-		return refuse(api.CodeBadCollection, "%s: a stream collection, a materialized view or the target of a reference cannot be capped", c.Name)
+		return reject(api.CodeBadCollection, "%s: a stream collection, a materialized view or the target of a reference cannot be capped", c.Name)
 	case c.lacksOrderIndex() && (len(c.Indexes) >= api.MaxIndexes || s.NextIndex >= maxIndexID):
-		return refuse(api.CodeBadIndex, "%s: insertion order needs an index, and the limit of indexes is reached (drop one first)", c.Name)
+		return reject(api.CodeBadIndex, "%s: insertion order needs an index, and the limit of indexes is reached (drop one first)", c.Name)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func (s *State) changeOwnIndex(c *Command) *Result {
 		return nil
 	}
 	if create.Spec.ByValue() || create.Spec.Expires {
-		return refuse(api.CodeWriteRejected, "%s: this cluster is a read-only standby, and cannot have a unique, global or TTL index of its own "+
+		return reject(api.CodeWriteRejected, "%s: this cluster is a read-only standby, and cannot have a unique, global or TTL index of its own "+
 			"(create it at the primary)", have.Name)
 	}
 	last := s.NextIndex

@@ -77,12 +77,12 @@ func (c *SetPlugin) apply(s *State) *Result {
 	}
 	switch {
 	case c.Remove && !found:
-		return refuse(api.CodePluginNotFound, "%s", PluginNotFound(next.Name).Message)
+		return reject(api.CodePluginNotFound, "%s", PluginNotFound(next.Name).Message)
 	case have.Revision != next.Revision:
-		return refuse(api.CodeVersionConflict, "plugin %s was changed meanwhile (check it, and repeat the request)", next.Name)
+		return reject(api.CodeVersionConflict, "plugin %s was changed meanwhile (check it, and repeat the request)", next.Name)
 	case c.Remove:
 	case len(all) >= maxPlugins || triggers > maxTriggers:
-		return refuse(api.CodeTooManyItems, "a cluster can have %d plugins and %d triggers (remove a plugin)", maxPlugins, maxTriggers)
+		return reject(api.CodeTooManyItems, "a cluster can have %d plugins and %d triggers (remove a plugin)", maxPlugins, maxTriggers)
 	default:
 		all = slices.Insert(all, i, &next)
 	}

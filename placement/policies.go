@@ -50,7 +50,7 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 	}
 	have, missing := s.collection(c.Collection)
 	if c.Create && change.Kind == api.PolicyReferences {
-		return refuse(api.CodeBadPolicy, "%s: references need an index, so they cannot be created with the collection", c.Collection)
+		return reject(api.CodeBadPolicy, "%s: references need an index, so they cannot be created with the collection", c.Collection)
 	}
 	if c.Create {
 		if r := s.createCollection(&CreateCollection{Request: c.Request, Name: c.Collection, Options: c.Options, Time: c.Time}); r.Code != api.CodeOK {
@@ -75,7 +75,7 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 		return missing
 	}
 	if change.Kind == api.PolicyMaterialized && len(have.references)+len(s.Collections.Referrers(have.Name)) > 0 {
-		return refuse(api.CodeBadPolicy, "%s has a reference or is the target of one, so it cannot become a materialized view (drop the reference first)", c.Collection)
+		return reject(api.CodeBadPolicy, "%s has a reference or is the target of one, so it cannot become a materialized view (drop the reference first)", c.Collection)
 	}
 	if change.Kind == api.PolicyReferences {
 		admitted := *change
@@ -90,7 +90,7 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 	}
 	switch {
 	case change.Conditional && change.IfVersion != current.Version:
-		return refuse(api.CodeVersionConflict, "%s: the %s policy is at version %d, the change expected %d (re-read and retry)", c.Collection, change.Kind, current.Version, change.IfVersion)
+		return reject(api.CodeVersionConflict, "%s: the %s policy is at version %d, the change expected %d (re-read and retry)", c.Collection, change.Kind, current.Version, change.IfVersion)
 	case bytes.Equal(change.Body, current.Body):
 		return &Result{Collection: have.Info()}
 	case c.Create:
@@ -98,7 +98,7 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 	}
 	changed := s.alter(have)
 	changed.setPolicy(change.Kind, change.Body, c.Time)
-	s.noteCollection(c.Time, api.CatalogAltered, changed)
+	s.journalCollection(c.Time, api.CatalogAltered, changed)
 	if mutant.On(mutant.PolicyUnfenced) {
 		return s.put(changed)
 	}
@@ -109,7 +109,7 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 }
 
 func otherPolicy(collection, kind string) *Result {
-	return refuse(api.CodeCollectionExists, "collection %s exists with a different %s policy (change the policy, or drop the collection first)", collection, kind)
+	return reject(api.CodeCollectionExists, "collection %s exists with a different %s policy (change the policy, or drop the collection first)", collection, kind)
 }
 
 // setPolicy adds a version of a policy to the copy that State.alter returned. An empty body removes it.

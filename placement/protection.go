@@ -68,11 +68,11 @@ func (s *State) leaveNameByDrop(c *Collection) *Result {
 	if c.Policy(api.PolicyBranch) != nil {
 		return nil
 	}
-	no := s.rejectIfUnprotected(c)
-	if no == nil {
+	rejection := s.rejectIfUnprotected(c)
+	if rejection == nil {
 		s.leaveName(c)
 	}
-	return no
+	return rejection
 }
 
 // rejectIfUnprotected returns a rejection if what leaveName would keep exceeds maxProtectedBytes.
@@ -88,7 +88,7 @@ func (s *State) rejectIfUnprotected(c *Collection) *Result {
 	if size <= maxProtectedBytes {
 		return nil
 	}
-	return refuse(api.CodeTooManyItems, "%s: names without a collection already keep %d KiB of access policies, such as %s (first run "+
+	return reject(api.CodeTooManyItems, "%s: names without a collection already keep %d KiB of access policies, such as %s (first run "+
 		"idb policy remove and idb audit off for this collection, or for such a name)", c.Name, maxProtectedBytes>>10, s.Protected[0].Name)
 }
 
@@ -122,7 +122,7 @@ func (s *State) rejectOtherPolicy(c *Collection, name string) *Result {
 	if p := holder.Policy(api.PolicyAccess); p == nil || c.hasAccessPolicy(p) {
 		return nil
 	}
-	return refuse(api.CodeCollectionExists, "the name %s has another access policy than %s (give both the same one with idb policy set, "+
+	return reject(api.CodeCollectionExists, "the name %s has another access policy than %s (give both the same one with idb policy set, "+
 		"or first run idb policy remove %[1]s)", name, c.Name)
 }
 

@@ -29,7 +29,7 @@ func (s *State) findProvider(name string) (int, bool) {
 
 // TokenUser returns the user that a provider's token names as PROVIDER:USER, with the roles that the groups currently
 // map to. It returns nil if the provider does not exist, or if it uses SCIM and has no such active user.
-func (s *State) Claimed(name string, groups []string) *User {
+func (s *State) TokenUser(name string, groups []string) *User {
 	provider, _, named := strings.Cut(name, ":")
 	p, ok := s.Provider(provider)
 	if !ok || !named {
@@ -81,7 +81,7 @@ func (s *State) LoginProviders() (all []api.Provider) {
 }
 
 // GroupsWithRoles returns those groups of a provider's user that currently map to a role.
-func (s *State) GroupsThatCount(name string, groups []string) (some []string) {
+func (s *State) GroupsWithRoles(name string, groups []string) (some []string) {
 	provider, _, _ := strings.Cut(name, ":")
 	if p, ok := s.Provider(provider); ok {
 		for _, r := range p.Roles {
@@ -98,36 +98,36 @@ func (s *State) setProvider(p api.Provider) *Result {
 		return bad
 	}
 	if len(s.Users) == 0 {
-		return refuse(api.CodeBadRequest, "the cluster has no users, and serves everybody (first make one: idb user create NAME --role admin)")
+		return reject(api.CodeBadRequest, "the cluster has no users, and serves everybody (first make one: idb user create NAME --role admin)")
 	}
 	if !confidentialURL(p.Issuer) || len(p.Issuer) > 2048 {
-		return refuse(api.CodeBadRequest, "the issuer %q is no https URL (http is for a provider on 127.0.0.1 or localhost)", p.Issuer)
+		return reject(api.CodeBadRequest, "the issuer %q is no https URL (http is for a provider on 127.0.0.1 or localhost)", p.Issuer)
 	}
 	if p.Audience == "" {
-		return refuse(api.CodeBadRequest, "whom are the provider's tokens for? Name the client ID that the cluster has there (--audience): others' tokens are refused")
+		return reject(api.CodeBadRequest, "whom are the provider's tokens for? Name the client ID that the cluster has there (--audience): others' tokens are refused")
 	}
 	if len(p.Roles) > maxGrants {
-		return refuse(api.CodeTooManyItems, "a provider gives at most %d roles", maxGrants)
+		return reject(api.CodeTooManyItems, "a provider gives at most %d roles", maxGrants)
 	}
 	for _, r := range p.Roles {
 		if _, ok := s.Role(r.Role); !ok {
-			return refuse(api.CodeNotFound, "there is no role %s (idb role list has all)", r.Role)
+			return reject(api.CodeNotFound, "there is no role %s (idb role list has all)", r.Role)
 		}
 	}
 	if p.SCIM != "" && p.SCIM != api.SCIMUserName && p.SCIM != api.SCIMExternalID {
-		return refuse(api.CodeBadRequest, "SCIM cannot match users by %.100q (use userName or externalId)", p.SCIM)
+		return reject(api.CodeBadRequest, "SCIM cannot match users by %.100q (use userName or externalId)", p.SCIM)
 	}
 	if len(p.Scopes) > 0 && p.ClientID == "" {
-		return refuse(api.CodeBadRequest, "scopes are for interactive logins, which need a client ID (--client-id)")
+		return reject(api.CodeBadRequest, "scopes are for interactive logins, which need a client ID (--client-id)")
 	}
 	i, there := s.findProvider(p.Name)
 	if there && s.Providers[i].SCIM != p.SCIM {
 		for range s.Directory.All(Section{Provider: p.Name}) { // an omitted option must not let deactivated users in
-			return refuse(api.CodeBadRequest, "the provider %s has provisioned users (keep --scim %s, or drop the provider first)", p.Name, s.Providers[i].SCIM)
+			return reject(api.CodeBadRequest, "the provider %s has provisioned users (keep --scim %s, or drop the provider first)", p.Name, s.Providers[i].SCIM)
 		}
 	}
 	if !there && len(s.Providers) >= maxProviders {
-		return refuse(api.CodeTooManyItems, "the cluster has %d providers, which is the most", maxProviders)
+		return reject(api.CodeTooManyItems, "the cluster has %d providers, which is the most", maxProviders)
 	}
 	s.Providers = slices.Clone(s.Providers)
 	if there {
@@ -141,7 +141,7 @@ func (s *State) setProvider(p api.Provider) *Result {
 func (s *State) dropProvider(name string) *Result {
 	i, there := s.findProvider(name)
 	if !there {
-		return refuse(api.CodeNotFound, "there is no provider %s (idb provider list has all)", name)
+		return reject(api.CodeNotFound, "there is no provider %s (idb provider list has all)", name)
 	}
 	s.Providers = slices.Delete(slices.Clone(s.Providers), i, i+1)
 	s.Directory = s.Directory.clone()

@@ -31,7 +31,7 @@ func (c *Provision) apply(s *State) *Result {
 	x, section := &c.Entry, SectionOf(&c.Entry)
 	old := cmp.Or(s.Directory.Get(section, x.ID), &Provisioned{})
 	if old.Version != c.Version || c.Delete && c.Version == 0 {
-		return refuse(api.CodeVersionConflict, "the entry was changed by another request (retry)")
+		return reject(api.CodeVersionConflict, "the entry was changed by another request (retry)")
 	}
 	next := s.Directory.clone()
 	if c.Delete {
@@ -63,7 +63,7 @@ func (s *State) badProvisioned(d *Directory, x *api.DirectoryEntry) *Result {
 	section := SectionOf(x)
 	p, ok := s.Provider(x.Provider)
 	if !ok || p.SCIM == "" {
-		return refuse(api.CodeNotFound, "there is no provider %s that uses SCIM (idb provider set --scim)", x.Provider)
+		return reject(api.CodeNotFound, "there is no provider %s that uses SCIM (idb provider set --scim)", x.Provider)
 	}
 	if bad := d.badEntry(x); bad != nil {
 		return bad
@@ -72,11 +72,11 @@ func (s *State) badProvisioned(d *Directory, x *api.DirectoryEntry) *Result {
 	byExternalID := !x.Group && p.SCIM == api.SCIMExternalID
 	switch {
 	case slices.ContainsFunc(d.Find(section, ByName, x.Name), other):
-		return refuse(api.CodeAlreadyExists, "the name %q is in use", x.Name)
+		return reject(api.CodeAlreadyExists, "the name %q is in use", x.Name)
 	case byExternalID && slices.ContainsFunc(d.Find(section, ByExternalID, x.ExternalID), other):
-		return refuse(api.CodeAlreadyExists, "another user has the externalId %q", x.ExternalID)
+		return reject(api.CodeAlreadyExists, "another user has the externalId %q", x.ExternalID)
 	case d.entries.Len() >= maxDirectoryEntries && d.Get(section, x.ID) == nil:
-		return refuse(api.CodeTooManyItems, "the cluster has %d provisioned users and groups, which is the limit", maxDirectoryEntries)
+		return reject(api.CodeTooManyItems, "the cluster has %d provisioned users and groups, which is the limit", maxDirectoryEntries)
 	}
 	return nil
 }
@@ -85,18 +85,18 @@ func (s *State) badProvisioned(d *Directory, x *api.DirectoryEntry) *Result {
 func (d *Directory) badEntry(x *api.DirectoryEntry) *Result {
 	for _, text := range []string{x.ID, x.Name, x.ExternalID} {
 		if len(text) > maxDirectoryName || strings.ContainsFunc(text, func(r rune) bool { return r < ' ' }) {
-			return refuse(api.CodeBadRequest, "a name or an ID has at most %d bytes, and no control characters", maxDirectoryName)
+			return reject(api.CodeBadRequest, "a name or an ID has at most %d bytes, and no control characters", maxDirectoryName)
 		}
 	}
 	switch {
 	case x.ID == "" || x.Name == "":
-		return refuse(api.CodeBadRequest, "a user or group needs a name")
+		return reject(api.CodeBadRequest, "a user or group needs a name")
 	case len(x.Profile) > maxProfile:
-		return refuse(api.CodeBadRequest, "the attributes of a user have at most %d bytes", maxProfile)
+		return reject(api.CodeBadRequest, "the attributes of a user have at most %d bytes", maxProfile)
 	}
 	for _, id := range x.Members {
 		if !x.Group || d.Get(Section{Provider: x.Provider}, id) == nil {
-			return refuse(api.CodeBadRequest, "the member %.100q is not a provisioned user (groups cannot be nested)", id)
+			return reject(api.CodeBadRequest, "the member %.100q is not a provisioned user (groups cannot be nested)", id)
 		}
 	}
 	return nil

@@ -224,17 +224,17 @@ func (s *State) rejectForQuotas(before *State, c *Command, payer string) *Result
 			continue
 		}
 		if has > had[i] && has > int(*q.Value) {
-			return refuse(api.CodeQuotaExceeded, "%s", api.ExceededQuota(payer, q.Name, *q.Value))
+			return reject(api.CodeQuotaExceeded, "%s", api.ExceededQuota(payer, q.Name, *q.Value))
 		}
 		limit := catalogLimits.list()[i]
 		if total[i] > totalBefore[i] && total[i] > limit-limit/8 && !c.isUrgent() {
-			return refuse(api.CodeQuotaExceeded, "the cluster would exceed %s=%d, and the rest of its limit of %d is reserved for administrators "+
+			return reject(api.CodeQuotaExceeded, "the cluster would exceed %s=%d, and the rest of its limit of %d is reserved for administrators "+
 				"(remove some)", q.Name, limit-limit/8, limit)
 		}
 	}
 	const unreserved = maxDefinitionBytes - maxDefinitionBytes/8
 	if s.definitionsSize() > max(unreserved, before.definitionsSize()) {
-		return refuse(api.CodeQuotaExceeded, "the cluster's indexes and policies would exceed %d bytes, and the rest "+
+		return reject(api.CodeQuotaExceeded, "the cluster's indexes and policies would exceed %d bytes, and the rest "+
 			"of their limit of %d is reserved for administrators (remove some)", unreserved, maxDefinitionBytes)
 	}
 	return nil

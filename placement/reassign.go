@@ -14,7 +14,7 @@ type Held uint8
 // HeldFenced and HeldArrived of the same move have the same rows.
 const (
 	HeldNothing Held = iota
-	HeldPart         // some rows, which are arriving or being removed
+	HeldPartial      // some rows, which are arriving or being removed
 	HeldFenced       // the source: all rows up to its fence
 	HeldArrived      // the target: all rows that the source had at its fence
 	HeldOwned        // the group owns the partition
@@ -72,7 +72,7 @@ func (s *State) expected(g GroupID, p PartitionID, x Holding) bool {
 	case g == m.From:
 		return x.Held == HeldNothing || x.Held <= HeldFenced && x.Number == m.Number
 	case m.Phase != MoveCommitted:
-		return x.Held == HeldNothing || (x.Held == HeldPart || x.Held == HeldArrived) && x.Number == m.Number
+		return x.Held == HeldNothing || (x.Held == HeldPartial || x.Held == HeldArrived) && x.Number == m.Number
 	}
 	return x.Held == HeldOwned || x.Held == HeldArrived && x.Number == m.Number
 }
@@ -98,7 +98,7 @@ func (s *State) PlanReassign(held map[GroupID]*Holdings) (plan *Reassign, lost [
 			} else if x.Held == HeldOwned && x.Number >= s.NextMove {
 				change = true // it needs a higher move number to give the partition up
 			}
-			whole := x.Held >= HeldFenced || x.Held == HeldPart && mutant.On(mutant.PartReassigned)
+			whole := x.Held >= HeldFenced || x.Held == HeldPartial && mutant.On(mutant.PartReassigned)
 			if whole && cmp.Or(cmp.Compare(x.Number, best.Number), cmp.Compare(x.Held, best.Held)) > 0 {
 				to, best = g, x
 			}
@@ -119,17 +119,17 @@ func (s *State) PlanReassign(held map[GroupID]*Holdings) (plan *Reassign, lost [
 
 func (s *State) reassign(c *Reassign) *Result {
 	if s.Level < Level2 || len(s.Recoveries) == 0 {
-		return refuse(api.CodeBadClusterRequest, "partitions are given to other shard groups without a move only after a recovery")
+		return reject(api.CodeBadClusterRequest, "partitions are given to other shard groups without a move only after a recovery")
 	}
 	if c.Catalog != s.Catalog || c.Epoch < s.Epoch || c.Last < s.NextMove {
-		return errPlanAgain()
+		return rejectStalePlan()
 	}
 	next := *s
 	next.Owners, next.Moves = slices.Clone(s.Owners), slices.Clone(s.Moves)
 	next.NextMove = c.Last + 1
 	for _, o := range c.Owners {
 		if _, ok := s.Group(o.To); !ok || int(o.Partition) >= len(s.Owners) {
-			return errPlanAgain()
+			return rejectStalePlan()
 		}
 		next.Owners[o.Partition] = o.To
 		if s.Level >= Level3 { // the group may write audit records now, so it must be released again
@@ -137,7 +137,7 @@ func (s *State) reassign(c *Reassign) *Result {
 		}
 		next.Moves = slices.DeleteFunc(next.Moves, func(m Move) bool { return m.Partition == o.Partition })
 		if slices.Contains(s.Ending, o.To) { // the group is being removed, so the partition moves on
-			stay := next.Staying()
+			stay := next.RemainingGroups()
 			next.addMove(Move{Partition: o.Partition, From: o.To, To: stay[int(o.Partition)%len(stay)].ID})
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // After a recovery the map follows the rows: of every group the newest state of the partition may be
 // missing, and of the placement group too.
 func TestReassign(t *testing.T) {
-	part, fenced := func(n uint64) Holding { return Holding{HeldPart, n} }, func(n uint64) Holding { return Holding{HeldFenced, n} }
+	part, fenced := func(n uint64) Holding { return Holding{HeldPartial, n} }, func(n uint64) Holding { return Holding{HeldFenced, n} }
 	arrived, owned := func(n uint64) Holding { return Holding{HeldArrived, n} }, func(n uint64) Holding { return Holding{HeldOwned, n} }
 	none := Holding{}
 	const fits, lost = 0, 99

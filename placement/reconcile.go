@@ -97,7 +97,7 @@ const transferSlack = 256
 // Reconcile compares the state with what runs on a node, and returns the steps that close the gap. It is pure.
 func Reconcile(v *View, o Observed) Steps {
 	steps := Steps{Checked: map[GroupID]uint64{}}
-	if v.raisesItself() {
+	if v.upgradesAutomatically() {
 		steps.RaiseCluster = v.Level.orFirst() + 1
 	}
 	for _, g := range v.Groups {

@@ -88,7 +88,7 @@ func writeFacts(w io.Writer, entry []byte) bool {
 	for level := Level2; level <= Level4; level++ {
 		m, s := NewMachine(), &State{Level: level}
 		m.record(s, &c, &Result{})
-		fmt.Fprintf(w, "%x\n", encodeSnapshot(s, &m.answers, &m.audit))
+		fmt.Fprintf(w, "%x\n", encodeSnapshot(s, &m.results, &m.audit))
 	}
 	return true
 }

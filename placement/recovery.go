@@ -58,35 +58,35 @@ func (s *State) Lost(id NodeID) bool {
 }
 
 // HasRecovery reports whether the state has recorded a recovery.
-func (s *State) Knows(c *Recovery) bool {
+func (s *State) HasRecovery(c *Recovery) bool {
 	return slices.ContainsFunc(s.Recoveries, func(r Recovery) bool { return r.ID == c.ID })
 }
 
 // recoveryIDGap is how many IDs are skipped after a recovery. The placement group's surviving replica may lack the
 // last ones that were assigned, and shard groups still have rows of those collections and indexes.
-const forgotten = 1000
+const recoveryIDGap = 1000
 
 // recoveryCatalogGap is how many catalog versions are skipped. Each collection, index, move and replica uses several.
-const forgottenChanges = 1 << 20
+const recoveryCatalogGap = 1 << 20
 
 // apply records a recovery. By now the Raft configuration of each recovered group has only the surviving replica.
 // Replicas on other nodes are rebuilt from it.
 func (c *Recovery) apply(s *State) *Result {
 	if c.ID == "" || len(c.Lost) == 0 {
-		return refuse(api.CodeBadClusterRequest, "a recovery names itself and the nodes that are lost")
+		return reject(api.CodeBadClusterRequest, "a recovery names itself and the nodes that are lost")
 	}
-	if s.Knows(c) {
+	if s.HasRecovery(c) {
 		return &Result{} // every node that took part reports it
 	}
 	if len(s.Recoveries) >= MaxRecoveries {
-		return refuse(api.CodeBadClusterRequest, "the cluster has had %d recoveries, which is the limit", len(s.Recoveries))
+		return reject(api.CodeBadClusterRequest, "the cluster has had %d recoveries, which is the limit", len(s.Recoveries))
 	}
 	s.Recoveries = append(slices.Clip(s.Recoveries), *c)
 	if s.Level >= Level3 {
-		s.Generation += forgotten
-		s.NextCollection = min(s.NextCollection+forgotten, maxCollectionID)
-		s.NextIndex = min(s.NextIndex+forgotten, maxIndexID)
-		s.tellAgain()
+		s.Generation += recoveryIDGap
+		s.NextCollection = min(s.NextCollection+recoveryIDGap, maxCollectionID)
+		s.NextIndex = min(s.NextIndex+recoveryIDGap, maxIndexID)
+		s.resendIndexes()
 	}
 	for _, g := range c.Groups {
 		for _, n := range s.ReplicasOf(g.ID) {
@@ -123,8 +123,8 @@ func (c *Recovery) fields(f *codec) {
 
 // resendIndexes makes all groups apply all index definitions again. A group may have applied changes that the state
 // has lost, and it accepts only a change with a higher version than its last one.
-func (s *State) tellAgain() {
-	s.Catalog += forgottenChanges
+func (s *State) resendIndexes() {
+	s.Catalog += recoveryCatalogGap
 	for c := range s.Collections.All() {
 		if changed := *c; c.IndexesAt != 0 {
 			changed.IndexesAt = s.Catalog

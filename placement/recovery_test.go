@@ -53,7 +53,7 @@ seeds:
 			}
 		}
 		v = w.m.View()
-		if v.Level != LatestLevel || v.NextCollection != given+forgotten {
+		if v.Level != LatestLevel || v.NextCollection != given+recoveryIDGap {
 			t.Fatalf("seed %d: the last number of a collection was %d and is %d", seed, given, v.NextCollection)
 		}
 		if len(v.Recoveries) != 1 || len(v.Usable()) != nodes-len(w.lost) {

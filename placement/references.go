@@ -95,7 +95,7 @@ func namePosition(name string) uint64 {
 func (s *State) admitReferences(have *Collection, body []byte) ([]byte, *Result) {
 	all, err := reference.Decode(body)
 	if err != nil {
-		return nil, refuse(api.CodeBadPolicy, "%s: %v", have.Name, err)
+		return nil, reject(api.CodeBadPolicy, "%s: %v", have.Name, err)
 	}
 	for i := range all {
 		r := &all[i]
@@ -106,8 +106,8 @@ func (s *State) admitReferences(have *Collection, body []byte) ([]byte, *Result)
 		if r.State == reference.Failed {
 			continue
 		}
-		if no := s.rejectReference(have, r); no != nil {
-			return nil, no
+		if rejection := s.rejectReference(have, r); rejection != nil {
+			return nil, rejection
 		}
 		r.State = reference.Checking
 	}
@@ -118,18 +118,18 @@ func (s *State) admitReferences(have *Collection, body []byte) ([]byte, *Result)
 func (s *State) rejectReference(c *Collection, r *reference.Reference) *Result {
 	target, missing := s.collection(r.To)
 	if missing != nil && r.To != c.Name {
-		return refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s: %s", c.Name, r.Field, r.To, missing.Message)
+		return reject(api.CodeBadPolicy, "%s: the field %s cannot reference %s: %s", c.Name, r.Field, r.To, missing.Message)
 	}
 	if c.Policy(api.PolicyMaterialized) != nil || missing == nil && target.Policy(api.PolicyMaterialized) != nil {
-		return refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s: a materialized view can neither have a reference nor be its target", c.Name, r.Field, r.To)
+		return reject(api.CodeBadPolicy, "%s: the field %s cannot reference %s: a materialized view can neither have a reference nor be its target", c.Name, r.Field, r.To)
 	}
 	if missing == nil && target.Options.Capped() {
-		return refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s: a capped collection deletes its documents", c.Name, r.Field, r.To)
+		return reject(api.CodeBadPolicy, "%s: the field %s cannot reference %s: a capped collection deletes its documents", c.Name, r.Field, r.To)
 	}
 	if c.ReferenceIndex(r.Field) == nil {
-		return refuse(api.CodeIndexNeeded, "%s: a reference needs an index that begins with %s and is not partial, hashed, hidden or collated (create one)", c.Name, r.Field)
+		return reject(api.CodeIndexNeeded, "%s: a reference needs an index that begins with %s and is not partial, hashed, hidden or collated (create one)", c.Name, r.Field)
 	}
-	return s.reserved(r.To)
+	return s.rejectReservedName(r.To)
 }
 
 // fenceTargets fences the other collections that a collection has begun or ceased to reference in some way.
@@ -149,7 +149,7 @@ func (s *State) fenceTargets(old, c *Collection) {
 func (s *State) rejectIfReferenced(c *Collection, ignored map[string]bool) *Result {
 	for _, r := range s.Collections.Referrers(c.Name) {
 		if r.Collection.ID != c.ID && !ignored[r.Collection.Name] {
-			return refuse(api.CodeReferenceViolation, "%s: the field %s of %s references this collection (drop that reference first)", c.Name, r.Field, r.Collection.Name)
+			return reject(api.CodeReferenceViolation, "%s: the field %s of %s references this collection (drop that reference first)", c.Name, r.Field, r.Collection.Name)
 		}
 	}
 	return nil
@@ -160,7 +160,7 @@ func (c *Collection) rejectIfIndexNeeded(at int) *Result {
 	without := Collection{Indexes: slices.Delete(slices.Clone(c.Indexes), at, at+1)}
 	for _, r := range c.references {
 		if c.ReferenceIndex(r.Field) != nil && without.ReferenceIndex(r.Field) == nil {
-			return refuse(api.CodeReferenceViolation, "%s: the reference of %s needs the index %s (drop the reference first)", c.Name, r.Field, c.Indexes[at].Spec.Name)
+			return reject(api.CodeReferenceViolation, "%s: the reference of %s needs the index %s (drop the reference first)", c.Name, r.Field, c.Indexes[at].Spec.Name)
 		}
 	}
 	return nil

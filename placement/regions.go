@@ -58,7 +58,7 @@ func (s *State) Successors(id GroupID, leader NodeID) []NodeID {
 
 // colocationCost is the cost of a replica on node n, given the group's other replicas. A shared region costs more
 // than any number of shared zones. The first replica in the leader region costs least.
-func crowding(nodes []Node, others []int, n int, leaderRegion string) int {
+func colocationCost(nodes []Node, others []int, n int, leaderRegion string) int {
 	cost := 0
 	for _, o := range others {
 		if nodes[o].Region == nodes[n].Region {
@@ -94,7 +94,7 @@ func spreadMembers(now []NodeID, nodes []Node, leaderRegion string) []NodeID {
 	}
 	for range count {
 		next := slices.MinFunc(left, func(a, b int) int {
-			return cmp.Or(crowding(nodes, picked, a, leaderRegion)-crowding(nodes, picked, b, leaderRegion), moves(a)-moves(b))
+			return cmp.Or(colocationCost(nodes, picked, a, leaderRegion)-colocationCost(nodes, picked, b, leaderRegion), moves(a)-moves(b))
 		})
 		picked, left = append(picked, next), slices.DeleteFunc(left, func(n int) bool { return n == next })
 	}

@@ -66,72 +66,73 @@ func (c *Collection) setName(name string) {
 }
 
 // rejectReservedName rejects a change of a name that a rename is about to take or to free.
-func (s *State) reserved(name string) *Result {
+func (s *State) rejectReservedName(name string) *Result {
 	for c := range s.Collections.list(listRenaming, 0) {
 		if name != "" && c.DroppedAt == 0 && (c.Name == name || c.Renaming.To == name) {
-			return refuse(api.CodeUnavailable, "the name %s is part of a rename that not every shard group has confirmed (retry)", name)
+			return reject(api.CodeUnavailable, "the name %s is part of a rename that not every shard group has confirmed (retry)", name)
 		}
 	}
 	return nil
 }
 
 // rejectUnavailableName rejects a new name that is invalid, a view's, or not free yet. A live collection may have it.
-func (s *State) available(name string) *Result {
+func (s *State) rejectUnavailableName(name string) *Result {
 	if err := CheckCollectionName(name, s.Level); err != nil {
-		return refuse(api.CodeBadCollection, "%v", err)
+		return reject(api.CodeBadCollection, "%v", err)
 	}
 	if s.ViewNamed(name) != nil {
-		return refuse(api.CodeCollectionExists, "a view %s exists (drop it, or choose another name)", name)
+		return reject(api.CodeCollectionExists, "a view %s exists (drop it, or choose another name)", name)
 	}
 	if s.Collections.dropping.Has(name) {
-		return refuse(api.CodeUnavailable, "collection %s is being dropped, and its name is free when every shard group has confirmed (retry)", name)
+		return reject(api.CodeUnavailable, "collection %s is being dropped, and its name is free when every shard group has confirmed (retry)", name)
 	}
-	return s.reserved(name)
+	return s.rejectReservedName(name)
 }
 
 // rejectTakenName is rejectUnavailableName, but it also rejects the name of a live collection.
-func (s *State) vacant(name string) *Result {
+func (s *State) rejectTakenName(name string) *Result {
 	if s.Collections.live.Has(name) {
-		return refuse(api.CodeCollectionExists, "collection %s exists (choose another name)", name)
+		return reject(api.CodeCollectionExists, "collection %s exists (choose another name)", name)
 	}
-	return s.available(name)
+	return s.rejectUnavailableName(name)
 }
 
 func (c *Rename) apply(s *State) *Result {
 	var all []*Collection
 	to, targets := map[CollectionID]string{}, map[string]bool{}
 	for _, n := range c.Names {
-		if no := s.reserved(n.From); no != nil {
-			return no
+		if rejection := s.rejectReservedName(n.From); rejection != nil {
+			return rejection
 		}
-		have, no := s.collection(n.From)
+		have, rejection := s.collection(n.From)
 		switch {
-		case no != nil:
-			return no
+		case rejection != nil:
+			return rejection
 		case n.Number != 0 && n.Number != have.ID:
-			return refuse(api.CodeCollectionNotFound, "collection %s has the ID %d, not %d", n.From, have.ID, n.Number)
+			return reject(api.CodeCollectionNotFound, "collection %s has the ID %d, not %d", n.From, have.ID, n.Number)
 		case n.From == n.To:
-			return refuse(api.CodeBadCollection, "%s: the new name is the same as the old one", n.From)
+			return reject(api.CodeBadCollection, "%s: the new name is the same as the old one", n.From)
 		case to[have.ID] != "" || targets[n.To]:
-			return refuse(api.CodeBadRequest, "the rename names %s or %s twice", n.From, n.To)
+			return reject(api.CodeBadRequest, "the rename names %s or %s twice", n.From, n.To)
 		}
-		if no := cmp.Or(s.available(n.To), s.rejectOtherPolicy(have, n.To), s.rejectIfUnprotected(have)); no != nil {
-			return no
+		if rejection := cmp.Or(s.rejectUnavailableName(n.To), s.rejectOtherPolicy(have, n.To),
+			s.rejectIfUnprotected(have)); rejection != nil {
+			return rejection
 		}
 		all, to[have.ID], targets[n.To] = append(all, have), n.To, true
 	}
 	for i, n := range c.Names {
 		switch target := s.Collections.live.Get(n.To); {
 		case n.ToNumber != 0 && (target == nil || target.ID != n.ToNumber):
-			return refuse(api.CodeCollectionNotFound, "collection %s does not have the ID %d", n.To, n.ToNumber)
+			return reject(api.CodeCollectionNotFound, "collection %s does not have the ID %d", n.To, n.ToNumber)
 		case target == nil || to[target.ID] != "":
 		case !c.Replace:
-			return refuse(api.CodeCollectionExists, "collection %s exists (replace it, or choose another name)", n.To)
+			return reject(api.CodeCollectionExists, "collection %s exists (replace it, or choose another name)", n.To)
 		case c.Alike && !target.definedAs(all[i]):
-			return refuse(api.CodeCollectionExists, "the options, indexes or policies of %s were changed meanwhile (repeat the operation)", n.To)
+			return reject(api.CodeCollectionExists, "the options, indexes or policies of %s were changed meanwhile (repeat the operation)", n.To)
 		default:
-			if no := s.rejectIfReferenced(target, nil); no != nil {
-				return no
+			if rejection := s.rejectIfReferenced(target, nil); rejection != nil {
+				return rejection
 			}
 			all = append(all, target)
 		}
@@ -168,7 +169,7 @@ func (s *State) finishRename(r *Renaming) {
 		case len(c.Unheard) > 0:
 			return
 		case c.DroppedAt != 0:
-			s.finishKeptDrop(c)
+			s.finishRetainingDrop(c)
 			return
 		case c.Renaming.To == "":
 			replaced = append(replaced, c)
@@ -183,10 +184,10 @@ func (s *State) finishRename(r *Renaming) {
 		before := *s
 		c := s.alter(have)
 		c.Renaming = nil
-		s.noteChange(r.Time, api.CatalogChange{What: api.CatalogDropped, From: c.Name, More: true}, c)
+		s.journalChange(r.Time, api.CatalogChange{What: api.CatalogDropped, From: c.Name, More: true}, c)
 		s.retain(c)
 		s.revise(&before, &Command{DropCollection: &DropCollection{Name: c.Name}})
-		s.noteChange(r.Time, api.CatalogChange{What: api.CatalogGone, From: c.Name, More: true}, c)
+		s.journalChange(r.Time, api.CatalogChange{What: api.CatalogGone, From: c.Name, More: true}, c)
 	}
 	for i, have := range renamed {
 		c := *have
@@ -194,7 +195,9 @@ func (s *State) finishRename(r *Renaming) {
 		if at, found := s.protectedAt(c.Name); found {
 			c.inherit(s.Protected[at], r.Time)
 		}
-		s.noteChange(r.Time, api.CatalogChange{What: api.CatalogAltered, From: have.Name, More: i+1 < len(renamed)}, &c)
+		s.journalChange(r.Time, api.CatalogChange{
+			What: api.CatalogAltered, From: have.Name, More: i+1 < len(renamed),
+		}, &c)
 		s.Collections = s.Collections.with(c.ID, nil) // another one may need its name
 	}
 	names := map[string]string{}
@@ -229,18 +232,18 @@ func (s *State) awaitGroup(g GroupID) {
 }
 
 func (s *State) clone(c *Clone) *Result {
-	source, no := s.collection(c.Source)
-	if no != nil && no.Code == api.CodeCollectionNotFound && api.IsTemporary(c.Name) {
-		source, no = &Collection{Name: c.Source, Options: withOrder(api.CollectionOptions{}, s.defaultOrder(c.Source))}, nil
+	source, rejection := s.collection(c.Source)
+	if rejection != nil && rejection.Code == api.CodeCollectionNotFound && api.IsTemporary(c.Name) {
+		source, rejection = &Collection{Name: c.Source, Options: withOrder(api.CollectionOptions{}, s.defaultOrder(c.Source))}, nil
 	}
-	if no == nil {
-		no = cmp.Or(s.vacant(c.Name), s.rejectOtherPolicy(source, c.Name))
+	if rejection == nil {
+		rejection = cmp.Or(s.rejectTakenName(c.Name), s.rejectOtherPolicy(source, c.Name))
 	}
-	if no != nil {
-		return no
+	if rejection != nil {
+		return rejection
 	}
 	if int(s.NextIndex)+len(source.Indexes) >= maxIndexID {
-		return refuse(api.CodeBadIndex, "%s: the cluster has made all indexes that it can number", c.Name)
+		return reject(api.CodeBadIndex, "%s: the cluster has made all indexes that it can number", c.Name)
 	}
 	kept := s.Protection(c.Name)
 	created := s.createCollection(&CreateCollection{Name: c.Name, Options: source.Options.Exact(), Time: c.Time})
@@ -348,7 +351,7 @@ func (v *View) Rebound(name string, at uint64) bool {
 // Replaced reports whether a name has lost its collection after a time, or has got one that existed before.
 // The end of a drop counts, because it is after every read of the collection.
 func (v *View) Replaced(name string, at uint64) bool {
-	if c, ok := v.Collection(name); ok && c.CreatedAt > at && !v.Journal.Reaches(at) {
+	if c, ok := v.Collection(name); ok && c.CreatedAt > at && !v.Journal.Covers(at) {
 		return true // the journal may have evicted a drop
 	}
 	dropped := slices.ContainsFunc(api.ChangesAfter(v.Journal.Changes, at), func(x api.CatalogChange) bool {

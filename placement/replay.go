@@ -33,7 +33,7 @@ type recentEntry struct {
 
 // retainEntry keeps an entry before its state is published. After a recovery every node gets the whole state, because
 // its copy may have come from entries that were lost.
-func (m *Machine) remember(before *State, index uint64, c *Command, data []byte) {
+func (m *Machine) retainEntry(before *State, index uint64, c *Command, data []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(data) > maxRecentBytes || c.Recover != nil && !mutant.On(mutant.LostStateReplayed) {

@@ -26,7 +26,7 @@ func (s *State) PlanResize(shards int, up map[NodeID]bool) (*SetGroups, error) {
 		return nil, fmt.Errorf("%d shard groups were requested; use 1 to %d", shards, MaxShards)
 	}
 	plan := &SetGroups{Epoch: s.Epoch}
-	groups := s.Staying()
+	groups := s.RemainingGroups()
 	for len(groups) > shards {
 		last := groups[len(groups)-1]
 		groups, plan.Gone = groups[:len(groups)-1], append(plan.Gone, last.ID)
@@ -88,7 +88,7 @@ func (s *State) EvenAfterMoves() bool {
 			owners[m.Partition] = m.To
 		}
 	}
-	planned, err := ComputeMap(idsOf(s.Staying()), s.Partitions(), owners)
+	planned, err := ComputeMap(idsOf(s.RemainingGroups()), s.Partitions(), owners)
 	return err == nil && slices.Equal(planned, owners)
 }
 
@@ -106,7 +106,7 @@ func (c *ReleaseGroup) apply(s *State) *Result {
 }
 
 // RemainingGroups returns the groups that are not being removed.
-func (s *State) Staying() []Group {
+func (s *State) RemainingGroups() []Group {
 	return slices.DeleteFunc(slices.Clone(s.Groups), func(g Group) bool { return slices.Contains(s.Ending, g.ID) })
 }
 
@@ -127,27 +127,27 @@ func (s *State) lastGroup() GroupID {
 // nextGroup returns the ID of the next new group. It skips IDs after a recovery, because the state may have lost the
 // last groups while nodes still have their replicas, with old documents.
 func (s *State) nextGroup() GroupID {
-	return max(s.lastGroup(), GroupID(forgotten*len(s.Recoveries))) + 1
+	return max(s.lastGroup(), GroupID(recoveryIDGap*len(s.Recoveries))) + 1
 }
 
 func (c *SetGroups) apply(s *State) *Result {
 	switch {
 	case s.Level < Level2:
-		return refuse(api.CodeUnavailable, "the number of shard groups cannot change while some nodes run an older version (upgrade them, then retry)")
+		return reject(api.CodeUnavailable, "the number of shard groups cannot change while some nodes run an older version (upgrade them, then retry)")
 	case len(s.Moves) > 0:
-		return refuse(api.CodeUnavailable, "partitions are moving (wait until they are there: idb cluster status)")
+		return reject(api.CodeUnavailable, "partitions are moving (wait until they are there: idb cluster status)")
 	case c.Epoch != s.Epoch:
-		return errPlanAgain()
+		return rejectStalePlan()
 	}
 	next := *s
 	next.Groups, next.NextGroup = slices.Clone(s.Groups), s.lastGroup()
 	for _, g := range c.New {
 		if g.ID <= next.NextGroup || !g.Has(g.Preferred) || len(g.Replicas) > MaxReplicas || len(next.Groups) >= MaxShards {
-			return errPlanAgain()
+			return rejectStalePlan()
 		}
 		for _, n := range g.Replicas {
 			if _, ok := s.Node(n); !ok {
-				return errPlanAgain()
+				return rejectStalePlan()
 			}
 			if n != g.Preferred {
 				next.Generation++
@@ -162,14 +162,14 @@ func (c *SetGroups) apply(s *State) *Result {
 	}
 	for _, g := range c.Gone {
 		if _, ok := s.Group(g); !ok || slices.Contains(s.Ending, g) {
-			return errPlanAgain()
+			return rejectStalePlan()
 		}
 	}
 	next.Ending = append(slices.Clone(s.Ending), c.Gone...)
 	next.Moves = slices.Clone(s.Moves)
 	for _, o := range c.Moves {
 		if _, ok := next.Group(o.To); !ok || int(o.Partition) >= len(s.Owners) || slices.Contains(next.Ending, o.To) || next.MoveOf(o.Partition) != nil {
-			return errPlanAgain()
+			return rejectStalePlan()
 		}
 		next.addMove(Move{Partition: o.Partition, From: s.Owners[o.Partition], To: o.To})
 	}
@@ -181,7 +181,7 @@ func (c *SetGroups) apply(s *State) *Result {
 }
 
 // AcceptsPartitions reports whether a majority of a group's replicas are voters, so that it may own partitions.
-func (s *State) Takes(id GroupID) bool {
+func (s *State) AcceptsPartitions(id GroupID) bool {
 	g, _ := s.Group(id)
 	votes := 0
 	for _, n := range g.Replicas {
@@ -211,7 +211,7 @@ func (s *State) losesVoters(old *State, id GroupID) bool {
 
 // abandonGroup removes an unused group that loses its quorum, or whose first replica may never have started. The
 // partitions that were moving to it stay where they are.
-func (s *State) giveUp(id GroupID) {
+func (s *State) abandonGroup(id GroupID) {
 	s.Moves = slices.Clone(s.Moves)
 	for i := range s.Moves {
 		m := &s.Moves[i]
@@ -245,11 +245,11 @@ func (s *State) retire() {
 		// Confirm every pending change on the group's behalf, so that none waits for it.
 		for _, c := range slices.Backward(slices.Collect(s.Collections.Unsettled())) {
 			for _, x := range c.Indexes {
-				s.indexHeard(&IndexHeard{Collection: c.ID, Index: x.ID, Group: g, At: s.Catalog})
+				s.confirmIndex(&IndexHeard{Collection: c.ID, Index: x.ID, Group: g, At: s.Catalog})
 				s.indexBuilt(&IndexBuilt{Collection: c.ID, Index: x.ID, Group: g})
 				(&Converted{Collection: c.ID, Index: x.ID, Group: g, GlobalAt: x.GlobalAt}).apply(s)
 			}
-			s.descriptorHeard(&IndexHeard{Collection: c.ID, Group: g, At: s.Collections.byID.Get(c.ID).IndexesAt})
+			s.confirmDescriptor(&IndexHeard{Collection: c.ID, Group: g, At: s.Collections.byID.Get(c.ID).IndexesAt})
 			s.finishDrop(&FinishDrop{Collection: c.ID, Group: g})
 		}
 		is := func(id GroupID) bool { return id == g }
@@ -257,7 +257,7 @@ func (s *State) retire() {
 		s.Vacant = slices.DeleteFunc(slices.Clone(s.Vacant), is)
 		s.Groups = slices.DeleteFunc(slices.Clone(s.Groups), func(x Group) bool { return x.ID == g })
 		s.Replicas = slices.DeleteFunc(slices.Clone(s.Replicas), func(r ReplicaState) bool { return r.Group == g })
-		s.dismiss()
+		s.removeDrainedNodes()
 		s.Epoch++
 	}
 }

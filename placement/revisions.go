@@ -18,8 +18,8 @@ const (
 // providers (api.Revision), from Level4 on. Backups store it, so that a point-in-time restore finds the catalog as of
 // its target time.
 type History struct {
-	forgotten uint64 // the latest time of a revision that was evicted
-	list      []revision
+	lastEvicted uint64 // the latest time of a revision that was evicted
+	list        []revision
 }
 
 // revision is an api.Revision in its stored form, which is immutable and comparable.
@@ -33,7 +33,7 @@ func (s *State) Revisions(since uint64, access bool) api.Revisions {
 	if s.Level < Level4 {
 		return api.Revisions{}
 	}
-	out := api.Revisions{From: max(s.History.forgotten, 1)}
+	out := api.Revisions{From: max(s.History.lastEvicted, 1)}
 	for _, stored := range s.History.list {
 		if stored.time <= since {
 			continue
@@ -76,7 +76,7 @@ func (s *State) revise(before *State, c *Command) {
 		size += len(r.record)
 	}
 	for len(h.list) > maxRevisions || size > maxRevisionBytes {
-		h.forgotten, size = max(h.forgotten, h.list[0].time), size-len(h.list[0].record)
+		h.lastEvicted, size = max(h.lastEvicted, h.list[0].time), size-len(h.list[0].record)
 		h.list = h.list[1:]
 	}
 }
@@ -136,7 +136,7 @@ func (s *State) settingsPart(string) map[string]string {
 func (f *codec) settingsRevision(r *api.Revision) {
 	f.settings(&r.Settings)
 	f.moreSettings(&r.Settings)
-	f.place(&r.Leaders)
+	f.leaderPolicy(&r.Leaders)
 	f.balanceMode(&r.Balance)
 	f.optionalSettings(&r.Settings)
 }
@@ -214,10 +214,10 @@ func (f *codec) readRevision(r *api.Revision) {
 const historySection = 66
 
 func (f *codec) history(h *History) {
-	if !f.section(historySection, h.forgotten != 0 || len(h.list) > 0) {
+	if !f.section(historySection, h.lastEvicted != 0 || len(h.list) > 0) {
 		return
 	}
-	number(f, &h.forgotten)
+	number(f, &h.lastEvicted)
 	each(f, &h.list, func(r *revision) {
 		number(f, &r.time)
 		f.text(&r.record)
@@ -226,7 +226,7 @@ func (f *codec) history(h *History) {
 			f.in.Stop(err)
 		}
 	})
-	f.require(h.forgotten != 0 || len(h.list) > 0, "an empty history")
+	f.require(h.lastEvicted != 0 || len(h.list) > 0, "an empty history")
 	f.require(len(h.list) <= maxRevisions, "too many revisions")
 }
 

@@ -27,14 +27,14 @@ func (s *State) revoke(all ...api.Revocation) *Result {
 	next := slices.Clone(s.Revoked)
 	for _, r := range all {
 		if !serialNumber.MatchString(r.Serial) || len(r.Client) > MaxAccessName {
-			return refuse(api.CodeBadRequest, "invalid revocation: a serial number has 1 to 64 lowercase hexadecimal digits without leading zeros, and a client's name at most %d bytes", MaxAccessName)
+			return reject(api.CodeBadRequest, "invalid revocation: a serial number has 1 to 64 lowercase hexadecimal digits without leading zeros, and a client's name at most %d bytes", MaxAccessName)
 		}
 		if !s.IsRevoked(r.Serial) {
 			next = append(next, r)
 		}
 	}
 	if len(next) > maxRevocations {
-		return refuse(api.CodeTooManyItems, "the cluster has %d revoked certificates, which is the limit", maxRevocations)
+		return reject(api.CodeTooManyItems, "the cluster has %d revoked certificates, which is the limit", maxRevocations)
 	}
 	slices.SortStableFunc(next, func(a, b api.Revocation) int { return cmp.Compare(a.Serial, b.Serial) })
 	s.Revoked = next

@@ -38,10 +38,10 @@ type Peers interface {
 
 // Options of a Service.
 type Options struct {
-	Self   NodeID
-	Peers  Peers
-	Heard  func() []NodeID // nodes that have connected to this one; nil: none
-	Logger hclog.Logger    // nil: none
+	Self      NodeID
+	Peers     Peers
+	SeenNodes func() []NodeID // nodes that have connected to this one; nil: none
+	Logger    hclog.Logger    // nil: none
 
 	// FS and Path are where the last known state is cached; an empty path
 	// keeps no cache, and the node cannot start its groups until it has
@@ -213,7 +213,7 @@ func (s *Service) followLocked() {
 }
 
 // isServedLocally reports whether this node's own replica is up to date with the view and knows a leader.
-func (s *Service) served() bool {
+func (s *Service) isServedLocally() bool {
 	log, m := s.member()
 	if log == nil || m.View().Applied < s.view.Load().Applied {
 		return false
@@ -223,7 +223,7 @@ func (s *Service) served() bool {
 }
 
 // replicaCheckInterval is how often a member checks isServedLocally.
-const lookAgain = time.Second
+const replicaCheckInterval = time.Second
 
 // Close stops the service's goroutines and waits for them. It does not close the Log.
 func (s *Service) Close() {
@@ -420,8 +420,8 @@ func (s *Service) memberLoop(m *Machine, ended <-chan struct{}) {
 // watchLeader polls the leader for changes. Raft informs a follower of a commit only with the next entry or after a
 // timeout, and every step of a catalog change would wait for that.
 func (s *Service) watchLeader(log Log, ended <-chan struct{}) {
-	look := time.NewTicker(lookAgain)
-	defer look.Stop()
+	ticker := time.NewTicker(replicaCheckInterval)
+	defer ticker.Stop()
 	for s.ctx.Err() == nil {
 		changed := s.Changed()
 		select {
@@ -431,14 +431,14 @@ func (s *Service) watchLeader(log Log, ended <-chan struct{}) {
 		}
 		if leader, _, known := log.Leader(); known && leader != "" && leader != s.opts.Self {
 			before := s.View()
-			answered, news := s.poll(leader)
-			if answered && (!news || s.View() != before) {
+			responded, updated := s.poll(leader)
+			if responded && (!updated || s.View() != before) {
 				continue
 			}
 		}
 		select {
 		case <-changed:
-		case <-look.C:
+		case <-ticker.C:
 		case <-s.ctx.Done():
 		}
 	}
@@ -449,23 +449,23 @@ func (s *Service) watchLeader(log Log, ended <-chan struct{}) {
 func (s *Service) followLoop() {
 	defer s.bg.Done()
 	delay := retryDelay{}
-	silent := 0 // polls since the last response
-	look := time.NewTicker(lookAgain)
-	defer look.Stop()
+	failures := 0 // polls since the last response
+	ticker := time.NewTicker(replicaCheckInterval)
+	defer ticker.Stop()
 	for turn := 0; s.ctx.Err() == nil; turn++ {
 		if log, _ := s.member(); log != nil {
 			select { // a group that starts has no leader for a moment
-			case <-look.C:
+			case <-ticker.C:
 			case <-s.ctx.Done():
 				return
 			}
-			if s.served() {
+			if s.isServedLocally() {
 				continue
 			}
 		}
 		members := s.others(s.Members())
-		if silent >= len(members) {
-			if nodes := s.others(s.everybody()); len(nodes) > 0 {
+		if failures >= len(members) {
+			if nodes := s.others(s.allNodes()); len(nodes) > 0 {
 				members = nodes
 			}
 		}
@@ -476,28 +476,28 @@ func (s *Service) followLoop() {
 		}
 		// Start at another member on each node, so that watchers spread.
 		node := members[(turn+len(s.opts.Self)+int(lastByte(s.opts.Self)))%len(members)]
-		answered, news := s.poll(node)
+		responded, updated := s.poll(node)
 		s.mu.Lock()
-		s.reached = answered
+		s.reached = responded
 		s.mu.Unlock()
-		if news {
+		if updated {
 			turn-- // poll it again; a member without updates may be partitioned away
 		}
-		if answered {
-			silent = 0
+		if responded {
+			failures = 0
 			delay.reset()
 			continue
 		}
-		silent++
+		failures++
 		delay.wait(s.ctx)
 	}
 }
 
 // allNodes returns the nodes to poll when no member responds: those in the view, and those that have joined since.
-func (s *Service) everybody() []NodeID {
+func (s *Service) allNodes() []NodeID {
 	nodes := s.View().nodeIDs()
-	if s.opts.Heard != nil {
-		nodes = append(nodes, s.opts.Heard()...)
+	if s.opts.SeenNodes != nil {
+		nodes = append(nodes, s.opts.SeenNodes()...)
 	}
 	slices.Sort(nodes)
 	return slices.Compact(nodes)
@@ -516,10 +516,10 @@ func lastByte(id NodeID) byte {
 }
 
 // poll sends one long poll to a node. It reports whether the node responded, and whether it had a newer state.
-func (s *Service) poll(node NodeID) (answered, news bool) {
+func (s *Service) poll(node NodeID) (responded, updated bool) {
 	ctx, cancel := context.WithTimeout(s.ctx, s.opts.PollTimeout+s.opts.AttemptTimeout)
 	defer cancel()
-	v, err := s.ask(ctx, node, question{wait: s.opts.PollTimeout})
+	v, err := s.requestState(ctx, node, watchRequest{wait: s.opts.PollTimeout})
 	if err != nil {
 		if !errors.Is(err, context.Canceled) {
 			s.opts.Logger.Debug("placement member did not answer", "node", node, "error", err)
@@ -534,7 +534,7 @@ func (s *Service) poll(node NodeID) (answered, news bool) {
 
 // Connected reports whether this node receives the placement group's updates. A member does if it knows the leader.
 // Any other node does if its last poll got a response.
-func (s *Service) InTouch() bool {
+func (s *Service) Connected() bool {
 	s.mu.Lock()
 	log, reached := s.log, s.reached
 	s.mu.Unlock()

@@ -232,7 +232,7 @@ func TestMembersLeftMeanwhile(t *testing.T) {
 func TestHeardNode(t *testing.T) {
 	n := newTestNet(t, 1, 0)
 	s := NewService(Options{
-		Self: "n9", Peers: testPeers{n, "n9"}, Heard: func() []NodeID { return []NodeID{"n1"} },
+		Self: "n9", Peers: testPeers{n, "n9"}, SeenNodes: func() []NodeID { return []NodeID{"n1"} },
 		AttemptTimeout: 100 * time.Millisecond, PollTimeout: 200 * time.Millisecond,
 	})
 	t.Cleanup(s.Close)
@@ -258,7 +258,7 @@ func TestFollowsCutOffMember(t *testing.T) {
 	n.mu.Unlock()
 	asks := make(chan error, 1)
 	go func() {
-		_, err := n.services["n2"].HandleWait(t.Context(), "n3", question{have: 1, wait: time.Minute}.encode())
+		_, err := n.services["n2"].HandleWait(t.Context(), "n3", watchRequest{have: 1, wait: time.Minute}.encode())
 		asks <- err
 	}()
 	s.StartFollower([]NodeID{"n2"})
@@ -684,7 +684,7 @@ func TestCacheAfterRecovery(t *testing.T) {
 		if _, err := writeCache(fs, "TOPOLOGY", &known); err != nil {
 			t.Fatal(err)
 		}
-		if err := ForgetLost(fs, "TOPOLOGY", c.index); err != nil {
+		if err := InvalidateLostState(fs, "TOPOLOGY", c.index); err != nil {
 			t.Fatal(err)
 		}
 		s := NewService(Options{Self: "n9", Peers: testPeers{n, "n9"}, FS: fs, Path: "TOPOLOGY", PollTimeout: 50 * time.Millisecond})
@@ -697,7 +697,7 @@ func TestCacheAfterRecovery(t *testing.T) {
 			t.Errorf("entry %d is left: the node sees the present state: %v, %v", c.index, has, err)
 		}
 	}
-	if err := ForgetLost(pebblevfs.NewMem(), "TOPOLOGY", 1); err != nil {
+	if err := InvalidateLostState(pebblevfs.NewMem(), "TOPOLOGY", 1); err != nil {
 		t.Errorf("without a file: %v", err)
 	}
 }
@@ -740,7 +740,7 @@ func TestHandlersRefuse(t *testing.T) {
 		if _, err := n.services[at].HandlePlacement(t.Context(), "x", command); !errors.As(err, &refusal) || refusal.Code != api.CodeNotLeader {
 			t.Errorf("%s: %v", at, err)
 		}
-		if _, err := n.services[at].HandleWait(t.Context(), "x", question{fresh: true}.encode()); !errors.As(err, &refusal) || refusal.Code != api.CodeNotLeader {
+		if _, err := n.services[at].HandleWait(t.Context(), "x", watchRequest{linearizable: true}.encode()); !errors.As(err, &refusal) || refusal.Code != api.CodeNotLeader {
 			t.Errorf("%s: %v", at, err)
 		}
 	}

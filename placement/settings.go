@@ -46,22 +46,22 @@ func (s *State) setSettings(c *SetSettings) *Result {
 	set := c.Settings
 	set.RetentionSeconds = cmp.Or(set.RetentionSeconds, s.Settings.RetentionSeconds)
 	if set.RetentionSeconds != api.RetainForever && set.RetentionSeconds > maxRetentionSeconds {
-		return refuse(api.CodeBadRequest, "a retention of %d seconds is above the largest, %d (100 years); use for ever instead", set.RetentionSeconds, maxRetentionSeconds)
+		return reject(api.CodeBadRequest, "a retention of %d seconds is above the largest, %d (100 years); use for ever instead", set.RetentionSeconds, maxRetentionSeconds)
 	}
 	if set.OpenPorts == api.OpenPortsRefused && len(s.Users) == 0 {
-		return refuse(api.CodeBadRequest, "there are no users, so nobody could connect any more (idb user create NAME --role admin)")
+		return reject(api.CodeBadRequest, "there are no users, so nobody could connect any more (idb user create NAME --role admin)")
 	}
 	if set.AuditAll > api.AuditAllOff {
-		return refuse(api.CodeBadRequest, "AuditAll is %d (use 1 for on, 2 for off, or 0 to keep it)", set.AuditAll)
+		return reject(api.CodeBadRequest, "AuditAll is %d (use 1 for on, 2 for off, or 0 to keep it)", set.AuditAll)
 	}
 	if err := checkOrder(api.CollectionOptions{Order: set.Order}); err != nil {
-		return refuse(api.CodeBadRequest, "%v", err)
+		return reject(api.CodeBadRequest, "%v", err)
 	}
 	set.KeepUnsaid(&s.Settings)
 	switched := set.AuditAll != s.Settings.AuditAll
 	if s.Settings != set {
 		s.Settings = set
-		s.note(c.Request.Time, api.CatalogChange{What: api.CatalogSettings, Settings: set.First()})
+		s.appendJournal(c.Request.Time, api.CatalogChange{What: api.CatalogSettings, Settings: set.First()})
 		s.Catalog++
 	}
 	if switched {
@@ -81,7 +81,7 @@ type SetLeaders struct {
 
 func (c *SetLeaders) apply(s *State) *Result {
 	if c.Leaders == api.LeadersAuto && s.Level < Level2 {
-		return refuse(api.CodeUnavailable, "leaders cannot follow the load while some nodes run an older version (upgrade them, then retry)")
+		return reject(api.CodeUnavailable, "leaders cannot follow the load while some nodes run an older version (upgrade them, then retry)")
 	}
 	// The groups may have changed since the plan was made. That rejection is not stored, so the proposer can plan
 	// again.
@@ -90,7 +90,7 @@ func (c *SetLeaders) apply(s *State) *Result {
 		again = !s.Groups[i].Has(c.Preferred[i])
 	}
 	if again {
-		return refuse(api.CodeUnavailable, "the shard groups changed while their leaders were planned (retry)")
+		return reject(api.CodeUnavailable, "the shard groups changed while their leaders were planned (retry)")
 	}
 	groups := slices.Clone(s.Groups)
 	for i := range groups {
@@ -118,7 +118,7 @@ func (c *SetLeaders) describe(*State) (action, collection, detail string) {
 
 func (c *SetLeaders) fields(f *codec) {
 	f.request(&c.Request)
-	f.place(&c.Leaders)
+	f.leaderPolicy(&c.Leaders)
 	f.nodeIDs(&c.Preferred)
 	f.leaderRegion(&c.Region)
 }

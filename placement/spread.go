@@ -57,7 +57,7 @@ func (s *State) PlanReplace(old NodeID, with Node) *Arrange {
 	}
 	plan.Members = swap(plan.Members)
 	plan.leave(old)
-	plan.lead(s)
+	plan.planLeaders(s)
 	return plan
 }
 
@@ -76,7 +76,7 @@ func insert(ids []NodeID, n NodeID) []NodeID {
 }
 
 // planLeaders plans the preferred leaders.
-func (c *Arrange) lead(s *State) {
+func (c *Arrange) planLeaders(s *State) {
 	admitted := State{Nodes: sortedNodes(slices.Concat(c.Admit, s.Nodes))}
 	for i, n := range PlanLeaders(admitted.Electable(c.Groups, s.LeaderRegion), s.Leaders) {
 		c.Groups[i].Preferred = n
@@ -128,7 +128,7 @@ func (s *State) PlanSpread(admit []Node, drain, remove []NodeID) (*Arrange, erro
 		plan.Groups[g].Replicas = idsAt(nodes, picked[g])
 	}
 	plan.Members = spreadMembers(s.Members, nodes, s.LeaderRegion)
-	plan.lead(s)
+	plan.planLeaders(s)
 	return plan, nil
 }
 
@@ -160,7 +160,7 @@ func evenOut(nodes []Node, held []int, picked [][]int, leaderRegion string) bool
 					continue
 				}
 				rest := slices.Delete(slices.Clone(picked[g]), i, i+1)
-				if crowding(nodes, rest, to, leaderRegion) > crowding(nodes, rest, from, leaderRegion) {
+				if colocationCost(nodes, rest, to, leaderRegion) > colocationCost(nodes, rest, from, leaderRegion) {
 					continue
 				}
 				picked[g][i] = to

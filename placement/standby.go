@@ -69,5 +69,5 @@ func (s *State) applyUnlessChanged(op operation) *Result {
 		return result
 	}
 	*s = before
-	return refuse(api.CodeWriteRejected, "this cluster is a read-only standby (make the change at the primary, or run idb link promote)")
+	return reject(api.CodeWriteRejected, "this cluster is a read-only standby (make the change at the primary, or run idb link promote)")
 }

@@ -72,7 +72,7 @@ func (s *State) size() int {
 	for _, p := range s.Plugins {
 		n += p.size()
 	}
-	if s.guarded() {
+	if s.hasAccessControl() {
 		n += encodedSize((*codec).access, s)
 	}
 	return n + encodedSize((*codec).signOnOf, s) + s.Directory.bytes
@@ -209,7 +209,7 @@ func (c Collection) Info() api.CollectionInfo {
 	return api.CollectionInfo{
 		ID: uint32(c.ID), Name: c.Name, Options: c.Options, CreatedAt: c.CreatedAt, Dropping: c.Dropping(),
 		Audited: c.Audit.Own(), HashName: c.HashName,
-		Unique: slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.Holds() }),
+		Unique: slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.HasValueEntries() }),
 	}
 }
 

@@ -8,12 +8,12 @@ import (
 )
 
 // encodeSnapshot encodes everything in a Machine. The encoding is deterministic.
-func encodeSnapshot(s *State, a *answers, l *auditLog) []byte {
+func encodeSnapshot(s *State, a *resultTable, l *auditLog) []byte {
 	state := encodeState(s)
 	return encodeRecord(kindSnapshot, func(f *codec) { f.snapshot(&state, a, l) })
 }
 
-func decodeSnapshot(b []byte) (s *State, a answers, l auditLog, err error) {
+func decodeSnapshot(b []byte) (s *State, a resultTable, l auditLog, err error) {
 	var state []byte
 	err = decodeRecord(b, kindSnapshot, func(f *codec) { f.snapshot(&state, &a, &l) })
 	if err == nil {
@@ -22,9 +22,9 @@ func decodeSnapshot(b []byte) (s *State, a answers, l auditLog, err error) {
 	return s, a, l, err
 }
 
-func (f *codec) snapshot(state *[]byte, a *answers, l *auditLog) {
+func (f *codec) snapshot(state *[]byte, a *resultTable, l *auditLog) {
 	f.bytes(state)
-	f.answers(a)
+	f.results(a)
 	f.auditLog(l)
 }
 
@@ -43,10 +43,10 @@ func decodeState(b []byte) (*State, error) {
 func (s *State) fields(f *codec) {
 	all := slices.Collect(s.Collections.All())
 	f.since(levelsVersion, s.Level != 0 || slices.ContainsFunc(s.Nodes, hasLevel))
-	f.since(membersVersion, s.changed())
+	f.since(membersVersion, s.hasMembershipChanges())
 	f.since(indexesVersion, s.NextIndex != 0)
 	f.since(operationsVersion, len(s.Recoveries) > 0 || s.Copies != api.CopiesInfo{})
-	f.since(accessVersion, s.guarded() || s.audited(all))
+	f.since(accessVersion, s.hasAccessControl() || s.audited(all))
 
 	number(f, &s.Applied)
 	f.text(&s.ClusterID)
@@ -81,7 +81,7 @@ func (s *State) fields(f *codec) {
 	}
 	if f.version >= operationsVersion {
 		each(f, &s.Recoveries, func(r *Recovery) { r.fields(f) })
-		f.copies(&s.Copies)
+		f.backups(&s.Copies)
 	}
 	if f.version >= accessVersion {
 		f.access(s)
@@ -172,12 +172,12 @@ func (f *codec) settings(s *api.Settings) {
 // (LeadersSpread) is omitted.
 func (f *codec) leaders(l *api.Leaders) {
 	if f.since(leadersVersion, *l != api.LeadersSpread) {
-		f.place(l)
+		f.leaderPolicy(l)
 		f.require(*l != api.LeadersSpread || f.version > leadersVersion, "spread leaders, which are not written")
 	}
 }
 
-func (f *codec) place(l *api.Leaders) {
+func (f *codec) leaderPolicy(l *api.Leaders) {
 	number(f, l)
 	f.known(l.Known(), "place of leaders", uint64(*l))
 }

@@ -16,9 +16,9 @@ func (c *CreateIndex) promotesSuccessor() bool {
 }
 
 func (s *State) promoteSuccessor(c *CreateIndex) *Result {
-	have, at, no := s.indexOf(c.Collection, c.Spec.Name)
-	if no != nil {
-		return no
+	have, at, rejection := s.indexOf(c.Collection, c.Spec.Name)
+	if rejection != nil {
+		return rejection
 	}
 	old := have.Indexes[at]
 	isSuccessor := func(x Index) bool {
@@ -34,7 +34,7 @@ func (s *State) promoteSuccessor(c *CreateIndex) *Result {
 	case old.Spec.Equal(&c.Spec) && old.Failed == "":
 		return s.define(s.alter(have), api.IndexInfo{Spec: old.Spec, Definition: c.Definition})
 	case next < 0 || !wanted.Equal(&c.Spec):
-		return refuse(api.CodeIndexNotFound, "%s: the index %s or its successor has changed meanwhile (retry)",
+		return reject(api.CodeIndexNotFound, "%s: the index %s or its successor has changed meanwhile (retry)",
 			c.Collection, c.Spec.Name)
 	}
 	x := have.Indexes[next]

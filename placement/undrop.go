@@ -75,17 +75,17 @@ func (s *State) retain(c *Collection) *Result {
 }
 
 // beginRetainingDrop starts a drop that retains the collection. Its name is reserved until every group has confirmed.
-func (s *State) keptDrop(have *Collection, at uint64) *Result {
+func (s *State) beginRetainingDrop(have *Collection, at uint64) *Result {
 	c := s.alter(have)
 	c.Renaming = &Renaming{Catalog: s.Catalog, Time: at}
-	s.noteCollection(at, api.CatalogDropped, c)
+	s.journalCollection(at, api.CatalogDropped, c)
 	return s.retain(c)
 }
 
-func (s *State) finishKeptDrop(have *Collection) {
+func (s *State) finishRetainingDrop(have *Collection) {
 	c := *have
 	c.Renaming = nil
-	s.noteCollection(0, api.CatalogGone, &c)
+	s.journalCollection(0, api.CatalogGone, &c)
 	s.put(&c)
 	s.trimDropped()
 }
@@ -110,38 +110,39 @@ func (s *State) remove(c Collection) *Result {
 }
 
 // retainedAs returns the retained collections that had a name, and the number unless that is 0.
-func (s *State) retainedAs(name string, number CollectionID) (all []*Collection, no *Result) {
+func (s *State) retainedAs(name string, number CollectionID) (all []*Collection, rejection *Result) {
 	for c := range s.Collections.Retained() {
 		switch {
 		case c.Name != name || number != 0 && c.ID != number:
 		case !c.nameless():
-			return nil, refuse(api.CodeUnavailable, "the drop of %s has not been confirmed by every shard group (retry)", name)
+			return nil, reject(api.CodeUnavailable, "the drop of %s has not been confirmed by every shard group (retry)", name)
 		default:
 			all = append(all, c)
 		}
 	}
 	if len(all) == 0 {
-		return nil, refuse(api.CodeCollectionNotFound, "no such dropped collection %s is retained (idb collection list --dropped names those that are)", name)
+		return nil, reject(api.CodeCollectionNotFound, "no such dropped collection %s is retained (idb collection list --dropped names those that are)", name)
 	}
 	return all, nil
 }
 
 func (u *Undrop) apply(s *State) *Result {
-	all, no := s.retainedAs(u.Name, u.Number)
-	if no == nil {
-		no = cmp.Or(s.vacant(cmp.Or(u.To, u.Name)), s.rejectOtherPolicy(all[len(all)-1], cmp.Or(u.To, u.Name)))
+	all, rejection := s.retainedAs(u.Name, u.Number)
+	if rejection == nil {
+		rejection = cmp.Or(s.rejectTakenName(cmp.Or(u.To, u.Name)),
+			s.rejectOtherPolicy(all[len(all)-1], cmp.Or(u.To, u.Name)))
 	}
-	if no != nil {
-		return no
+	if rejection != nil {
+		return rejection
 	}
 	if s.Collections.Len()-s.Collections.retained >= s.maxCollections() {
-		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)",
+		return reject(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)",
 			s.maxCollections())
 	}
 	c := s.alter(all[len(all)-1])
 	c.setName(cmp.Or(u.To, u.Name))
 	s.takeName(c, u.Request.Time)
-	s.noteChange(u.Request.Time, api.CatalogChange{What: api.CatalogCreated, From: u.Name}, c)
+	s.journalChange(u.Request.Time, api.CatalogChange{What: api.CatalogCreated, From: u.Name}, c)
 	c.DroppedAt, c.NamedAt = 0, s.Journal.Latest()
 	s.resumeReferences(c, u.Name, c.NamedAt)
 	return s.bind(c)

@@ -12,8 +12,8 @@ import (
 // one version throughout.
 type View struct {
 	*State
-	values Epoch // the last that a unique or global index, or a fenced change, started
-	audits bool  // some collection is audited
+	fenceEpoch Epoch // the last that a unique or global index, or a fenced change, started
+	audits     bool  // some collection is audited
 
 	divide  sync.Once
 	byGroup map[GroupID][]PartitionID // set by divide
@@ -21,7 +21,7 @@ type View struct {
 
 // NewView returns the view of a state.
 func NewView(s *State) *View {
-	v := &View{State: s, values: s.Collections.lastEpoch(), audits: s.Settings.AuditAll == api.AuditAllOn}
+	v := &View{State: s, fenceEpoch: s.Collections.lastEpoch(), audits: s.Settings.AuditAll == api.AuditAllOn}
 	for range s.Collections.Audited() {
 		v.audits = true
 		break
@@ -72,11 +72,11 @@ func (v *View) PartitionsByGroup() map[GroupID][]PartitionID {
 // EffectiveEpoch returns the epoch to send with a write that was prepared at the epoch routed. That is the current
 // epoch, unless a unique or global index or a fenced change has started one since. Then the write could lack index
 // entries, so it keeps its old epoch and groups can reject it.
-func (v *View) Routed(made Epoch) Epoch {
-	if made >= v.values {
+func (v *View) EffectiveEpoch(routed Epoch) Epoch {
+	if routed >= v.fenceEpoch {
 		return v.Epoch
 	}
-	return min(v.Epoch, made)
+	return min(v.Epoch, routed)
 }
 
 // nodeIDs returns the IDs of all nodes of the cluster.

@@ -65,7 +65,7 @@ func LastDrop(v *placement.View) hlc.Timestamp {
 			return hlc.Timestamp(changes[i].Time)
 		}
 	}
-	if !v.Journal.Reaches(0) { // it may have forgotten one
+	if !v.Journal.Covers(0) { // it may have forgotten one
 		return hlc.Timestamp(v.Journal.From)
 	}
 	return 0
@@ -91,7 +91,9 @@ func (r *Router) ReadableCollection(ctx context.Context, name string) (*placemen
 	if e != nil || !entries {
 		return v, c, e
 	}
-	unheld := !slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return x.ID == number && x.Holds() })
+	unheld := !slices.ContainsFunc(c.Indexes, func(x placement.Index) bool {
+		return x.ID == number && x.HasValueEntries()
+	})
 	if number == 0 && len(c.Options.Unique) == 0 || number != 0 && unheld {
 		return nil, nil, api.Refuse(api.CodeCollectionNotFound, "%s: the collection %s has no such unique fields or index", name, of)
 	}

@@ -164,7 +164,7 @@ func (r *Router) ToError(err error, s Subject) *api.Error {
 		notLeader *shardgroup.NotLeaderError
 		conn      *api.ConnError
 		halted    *shardgroup.HaltError
-		back      *shardgroup.StepBack
+		back      *shardgroup.YieldError
 	)
 	switch {
 	case errors.As(err, &apiErr):
@@ -174,12 +174,12 @@ func (r *Router) ToError(err error, s Subject) *api.Error {
 	case errors.Is(err, shardgroup.ErrOutcomeUnknown):
 		return api.Refuse(api.CodeOutcomeUnknown, "%s: outcome unknown: the write was proposed and may still be applied (retry with the same request ID)", s)
 	case errors.As(err, &back):
-		return api.Refuse(api.CodeTxnConflict, "%s: locked by the older transaction %s (retry the transaction)", s, back.Rival)
+		return api.Refuse(api.CodeTxnConflict, "%s: locked by the older transaction %s (retry the transaction)", s, back.Holder)
 	case errors.Is(err, shardgroup.ErrOverloaded):
 		e := api.Refuse(api.CodeOverloaded, "%s: the shard group's write queue is full (back off, then retry)", s)
 		e.RetryAfterMillis = 20
 		return e
-	case errors.Is(err, shardgroup.ErrFenceRefused), errors.Is(err, shardgroup.ErrFenceBroken):
+	case errors.Is(err, shardgroup.ErrFenceRejected), errors.Is(err, shardgroup.ErrFenceBroken):
 		return api.Refuse(api.CodeUnavailable, "%s: could not take a consistent snapshot because of concurrent readers (retry)", s)
 	case errors.Is(err, shardgroup.ErrDiskFull):
 		what := fmt.Sprintf("the disk of node %s is", r.Opts.Self)

@@ -31,55 +31,57 @@ type Group interface {
 	// one batch and must not block. Join returns false unless this replica serves as leader.
 	Snapshot(ctx context.Context, at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, error)
 	BeginSnapshot(at hlc.Timestamp, f fsm.Footprint) func(context.Context) (fsm.Snapshot, error)
-	Join(read any, serve shardgroup.Joined) bool
+	Join(read any, serve shardgroup.JoinCallback) bool
 
 	// Vote is what a follower sends along with a read. BeginVotedSnapshot is BeginSnapshot for such a read.
 	Vote() shardgroup.Vote
 	BeginVotedSnapshot(v shardgroup.Vote, f fsm.Footprint) func(context.Context) (fsm.Snapshot, error)
 
-	// SnapshotHere reads this replica, leader or not, at a timestamp up to Resolved. It returns false if data
+	// LocalSnapshot reads this replica, leader or not, at a timestamp up to Resolved. It returns false if data
 	// may be missing. NoteResolved stores at this replica what ResolvedNow returned at the leader.
-	SnapshotHere(at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, bool)
+	LocalSnapshot(at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, bool)
 	Resolved() hlc.Timestamp
 	ResolvedNow(ctx context.Context) (shardgroup.Resolved, error)
 	NoteResolved(resolved shardgroup.Resolved)
 
-	// Glance is a nonblocking optimistic read of this replica. BeginUnchanged validates it at the leader.
-	Glance(f fsm.Footprint) *fsm.Glance
-	BeginUnchanged(s *fsm.Seen, batch *shardgroup.ConfirmationBatch) func(context.Context) (bool, error)
+	// OptimisticRead reads this replica without blocking. BeginReadSetValidation validates it at the leader.
+	OptimisticRead(f fsm.Footprint) *fsm.OptimisticRead
+	BeginReadSetValidation(s *fsm.ReadSet, batch *shardgroup.ConfirmationBatch) func(context.Context) (bool, error)
 	// BeginValidation precedes optimistic reads of this replica alone.
 	BeginValidation() shardgroup.Validation
 
-	// Wholly runs read and reports whether it saw all partitions that the newest map assigns to the group.
-	Wholly(read func() error) (whole bool, err error)
+	// ReadWhole runs read and reports whether it saw all partitions that the newest map assigns to the group.
+	ReadWhole(read func() error) (whole bool, err error)
 
-	// Look returns the group clock and the undecided transactions that write to the collections (nil: any).
+	// ReadClock returns the group clock and the undecided transactions that write to the collections (nil: any).
 	// Verify validates a transaction's read set. Decision returns the outcome that a coordinator partition has
 	// stored. All three confirm leadership first.
-	Look(ctx context.Context, collections []placement.CollectionID) (txn.Fenced, error)
+	ReadClock(ctx context.Context, collections []placement.CollectionID) (txn.FenceResponse, error)
 	Verify(ctx context.Context, parts []fsm.PartitionPart, epoch placement.Epoch) (*txn.Conflict, error)
-	Decision(ctx context.Context, coordinator placement.PartitionID, epoch placement.Epoch, id txn.ID) (txn.Answer, error)
+	Decision(ctx context.Context, coordinator placement.PartitionID, epoch placement.Epoch, id txn.ID) (txn.Response, error)
 
-	// Mark makes every replica checksum its rows at one log index. Findings returns this replica's result.
-	Mark(ctx context.Context, k fsm.Mark) (index uint64, err error)
-	Findings(ctx context.Context, id [16]byte, index uint64) (*fsm.Findings, error)
+	// BeginCheck makes every replica checksum its rows at one log index. CheckResult returns this replica's result.
+	BeginCheck(ctx context.Context, k fsm.Mark) (index uint64, err error)
+	CheckResult(ctx context.Context, id [16]byte, index uint64) (*fsm.Findings, error)
 
 	// ProposeTxn waits for conflicting locks, then proposes a transaction's command. AwaitWrite only waits.
 	ProposeTxn(ctx context.Context, c fsm.Command, born hlc.Timestamp, free bool) (fsm.Result, error)
-	// StartTxn is an asynchronous ProposeTxn: done is called once and must not block. StartLater batches a command that
-	// no caller waits for. If they cannot start the command now, they return false and do not call done.
+	// StartTxn is an asynchronous ProposeTxn: done is called once and must not block. ProposeDeferred batches a
+	// command that no caller waits for. If they cannot start the command now, they return false and do not call done.
 	StartTxn(c fsm.Command, done func(fsm.Result, error)) bool
-	StartLater(c fsm.Command, done func(fsm.Result, error)) bool
+	ProposeDeferred(c fsm.Command, done func(fsm.Result, error)) bool
 	AwaitWrite(ctx context.Context, c *fsm.Command)
-	// Lock and Unlock manage pessimistic locks. PassLocks transfers them to another transaction.
+	// Lock and Unlock manage pessimistic locks. TransferLocks moves them to another transaction.
 	Lock(ctx context.Context, id txn.ID, born hlc.Timestamp, k fsm.ReadKey, ttl time.Duration, free bool) error
 	Unlock(id txn.ID)
-	PassLocks(from, to txn.ID)
+	TransferLocks(from, to txn.ID)
 
-	// Fence, Redeem and Release are the group's steps in a consistent snapshot.
-	Fence(ctx context.Context, collections, counts []placement.CollectionID) (txn.Fenced, []shardgroup.Kept, error)
-	Redeem(ctx context.Context, term, token uint64, p fsm.Promise) error
-	Release(term, token uint64)
+	// Fence, CloseAndRelease and ReleaseFence are the group's steps in a consistent snapshot.
+	Fence(
+		ctx context.Context, collections, counts []placement.CollectionID,
+	) (txn.FenceResponse, []shardgroup.CollectionCount, error)
+	CloseAndRelease(ctx context.Context, term, token uint64, p fsm.CloseTimestamp) error
+	ReleaseFence(term, token uint64)
 
 	// Changes reads changes in commit order.
 	Changes(ctx context.Context, q *fsm.ChangesQuery) (*fsm.ChangesPage, error)
@@ -117,9 +119,9 @@ func (r *Router) ClockAgo(age time.Duration) hlc.Timestamp {
 type Transactions interface {
 	Holders() []fsm.Holder
 	Unfinished(at hlc.Timestamp) []fsm.Unfinished
-	Held(p placement.PartitionID, id txn.ID, most int) []fsm.HeldDocument
+	LockedDocuments(p placement.PartitionID, id txn.ID, most int) []fsm.LockedDocument
 	TxnTraces(time uint64, random []byte) ([]fsm.TxnTrace, error)
-	FrontLocks() []shardgroup.FrontLock
+	PessimisticLocks() []shardgroup.PessimisticLock
 	Waits() []shardgroup.Waiting
 }
 

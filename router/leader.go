@@ -201,7 +201,7 @@ type clockResponse struct{ now hlc.Timestamp }
 // a timestamp may have restarted with an earlier time of day. It stays MaxAhead below them, or each read of the
 // near future would let the next one go further.
 func groupClock(ctx context.Context, g Group, _ *GroupOnly) (*clockResponse, error) {
-	state, err := g.Look(ctx, []placement.CollectionID{})
+	state, err := g.ReadClock(ctx, []placement.CollectionID{})
 	if mutant.On(mutant.ClosedIsFuture) {
 		state.Floor = 0
 	}

@@ -35,7 +35,7 @@ type Loads struct {
 // partitionLoad is allocated when a partition serves its first request.
 type partitionLoad struct {
 	reads, writes atomic.Uint64
-	from          [balance.MaxPlaces]atomic.Uint64 // indexed like Loads.localities
+	from          [balance.MaxLocations]atomic.Uint64 // indexed like Loads.localities
 }
 
 // nodeLocalities maps nodes to localities at one catalog version.
@@ -103,13 +103,13 @@ func (l *Loads) locate(v *placement.View) *nodeLocalities {
 	w := &nodeLocalities{catalog: v.Catalog, of: make(map[placement.NodeID]uint8, len(v.Nodes))}
 	first := ""
 	for i := range v.Nodes {
-		name := balance.PlaceOf(&v.Nodes[i])
+		name := balance.LocationOf(&v.Nodes[i])
 		if i == 0 {
 			first = name
 		}
 		w.several = w.several || name != first
 		at := slices.Index(l.localities, name)
-		if at < 0 && name != "" && len(l.localities) < balance.MaxPlaces {
+		if at < 0 && name != "" && len(l.localities) < balance.MaxLocations {
 			at, l.localities = len(l.localities), append(slices.Clone(l.localities), name)
 		}
 		w.of[v.Nodes[i].ID] = uint8(at + 1)
@@ -186,7 +186,7 @@ func (r *Router) Load() *balance.Report {
 		}
 	}
 	l.mu.Lock()
-	out.Places = slices.Clone(l.localities)
+	out.Locations = slices.Clone(l.localities)
 	l.mu.Unlock()
 	parts := l.parts.Load()
 	for p := range placement.PartitionID(v.Partitions()) {
@@ -198,10 +198,10 @@ func (r *Router) Load() *balance.Report {
 		if !led && n == nil {
 			continue
 		}
-		s := balance.Served{Partition: p, Led: led, Documents: size.Documents, Bytes: size.Bytes}
+		s := balance.PartitionStats{Partition: p, Led: led, Documents: size.Documents, Bytes: size.Bytes}
 		if n != nil {
 			s.Reads, s.Writes = n.reads.Load(), n.writes.Load()
-			for i := range out.Places {
+			for i := range out.Locations {
 				s.From = append(s.From, n.from[i].Load())
 			}
 		}

@@ -69,7 +69,7 @@ func parseUpdate(it *api.WriteItem, filter *query.Filter, now time.Time) (*query
 
 // Evaluate returns the body that a write gives a document; nil is a delete. old.Body is nil if the document
 // does not exist. A rejection is final and its message has no subject. err is the end of ctx.
-func Evaluate(ctx context.Context, it *api.WriteItem, old *api.Document, now hlc.Timestamp, lim doc.Limits) (body doc.Raw, rejection *fsm.Refused, err error) {
+func Evaluate(ctx context.Context, it *api.WriteItem, old *api.Document, now hlc.Timestamp, lim doc.Limits) (body doc.Raw, rejection *fsm.RejectedWrite, err error) {
 	if !it.FullLanguage {
 		body, rejection = fsm.Evaluate(it, old.Body != nil, old.Version, old.Body, now, lim)
 		return body, rejection, nil
@@ -84,12 +84,12 @@ func Evaluate(ctx context.Context, it *api.WriteItem, old *api.Document, now hlc
 	var failed *query.Error
 	switch {
 	case errors.As(err, &failed) && (failed.Code == api.CodeDocumentTooLarge || failed.Code == api.CodeTooDeep):
-		return nil, &fsm.Refused{Code: failed.Code, Detail: err.Error()}, nil
+		return nil, &fsm.RejectedWrite{Code: failed.Code, Detail: err.Error()}, nil
 	case err != nil:
-		return nil, &fsm.Refused{Code: api.CodeUpdateFailed, Detail: err.Error()}, nil
+		return nil, &fsm.RejectedWrite{Code: api.CodeUpdateFailed, Detail: err.Error()}, nil
 	}
 	if e := CheckBody(it.ID, body, lim); e != nil {
-		return nil, &fsm.Refused{Code: e.Code, Detail: e.Message}, nil
+		return nil, &fsm.RejectedWrite{Code: e.Code, Detail: e.Message}, nil
 	}
 	return body, nil, nil
 }

@@ -88,15 +88,15 @@ func TestLeaderWritesAhead(t *testing.T) {
 func TestLoneLeaderWaits(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
 	l := c.leader(1)
-	if l.ahead(nil) {
+	if l.mayWriteAsync(nil) {
 		t.Error("a lone leader goes ahead of its disk")
 	}
 	three := seeded(t, 3, 1, nil)
-	if l := three.leader(1); !l.ahead(nil) {
+	if l := three.leader(1); !l.mayWriteAsync(nil) {
 		t.Error("the leader of three does not go ahead")
 	}
 	for _, n := range []placement.NodeID{"n1", "n2", "n3"} {
-		if g := three.group(n, 1); !g.IsLeader() && g.ahead(nil) {
+		if g := three.group(n, 1); !g.IsLeader() && g.mayWriteAsync(nil) {
 			t.Error("a follower goes ahead of its disk")
 		}
 	}

@@ -29,7 +29,7 @@ const (
 	maxUnapplied = 32 << 20
 	// maxRaftOnlyEntries is how many consecutive entries may bypass the state machine. Raft appends such entries at
 	// the start of a term.
-	unseen = 16
+	maxRaftOnlyEntries = 16
 )
 
 // awaitMachine applies backpressure: it blocks until this replica can accept more entries. It waits only while
@@ -39,17 +39,17 @@ func (g *Group) awaitMachine(ctx context.Context) {
 		return
 	}
 	committed, applied := g.raft.AppliedIndex(), g.applied.load() // raft's index counts entries that it has dispatched
-	if committed <= applied+unseen {
+	if committed <= applied+maxRaftOnlyEntries {
 		return
 	}
-	if to := min(committed, g.logs.log.Short(uint32(g.id), maxUnapplied)); to > applied+unseen {
-		g.reaches(ctx, to-unseen)
+	if to := min(committed, g.logs.log.SuffixWithin(uint32(g.id), maxUnapplied)); to > applied+maxRaftOnlyEntries {
+		g.awaitApplied(ctx, to-maxRaftOnlyEntries)
 	}
 }
 
 var (
 	_ raft.BatchingFSM  = (*applier)(nil)
-	_ raft.FSMSnapshot  = (*flushed)(nil)
+	_ raft.FSMSnapshot  = (*flushSnapshot)(nil)
 	_ raft.SnapshotSink = (*snapshotSink)(nil)
 )
 
@@ -61,20 +61,20 @@ func (a *applier) Apply(l *raft.Log) any { return a.ApplyBatch([]*raft.Log{l})[0
 func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	a.g.applying.Store(new(time.Now()))
 	defer a.g.applying.Store(nil)
-	answers := make([]any, len(logs))
+	responses := make([]any, len(logs))
 	if h := a.g.halted.Load(); h != nil {
-		for i := range answers {
-			answers[i] = h
+		for i := range responses {
+			responses[i] = h
 		}
-		return answers
+		return responses
 	}
 	// A former leader writes its log asynchronously, so other nodes may commit an entry before it is durable here.
 	// The state must not reach the disk before the log.
 	if err := a.g.logs.Durable(logs[len(logs)-1].Index, nil, nil); err != nil {
-		for i := range answers {
-			answers[i] = err // the log has failed or is closed, so nothing more is applied
+		for i := range responses {
+			responses[i] = err // the log has failed or is closed, so nothing more is applied
 		}
-		return answers
+		return responses
 	}
 	a.entries = a.entries[:0]
 	var failed error
@@ -84,12 +84,12 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 		case raft.LogConfiguration:
 			a.g.configure(l.Index, raft.DecodeConfiguration(l.Data))
 		case raft.LogCommand:
-			void, err := voidEntry(l)
+			stale, err := isStaleEntry(l)
 			if err != nil {
 				failed = err
 			}
-			if void {
-				answers[i] = errVoid
+			if stale {
+				responses[i] = errStaleTerm
 			} else {
 				e.Data = l.Data
 			}
@@ -108,23 +108,23 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	}
 	if failed != nil {
 		a.g.halt(failed)
-		for i := range answers {
-			answers[i] = failed
+		for i := range responses {
+			responses[i] = failed
 		}
-		return answers
+		return responses
 	}
 	for i, l := range logs {
 		switch {
-		case answers[i] != nil:
+		case responses[i] != nil:
 		case l.Type != raft.LogCommand || len(l.Data) == 0:
-			answers[i] = l.Term
+			responses[i] = l.Term
 		default:
-			answers[i] = results[i]
+			responses[i] = results[i]
 		}
 	}
 	a.entriesIn.Add(uint64(len(logs)))
 	a.g.host.cfg.Clock.Observe(a.g.machine.Latest())
-	a.g.ran.learn(a.g.machine)
+	a.g.uptime.update(a.g.machine)
 	a.g.applied.advance(logs[len(logs)-1].Index)
 	if a.g.machine.Building() {
 		select {
@@ -132,7 +132,7 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 		default:
 		}
 	}
-	return answers
+	return responses
 }
 
 // ApplyTime returns how long the replica has applied entries since its start.
@@ -151,7 +151,7 @@ func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	if h := a.g.halted.Load(); h != nil {
 		return nil, h
 	}
-	return &flushed{g: a.g, applied: a.g.machine.Applied()}, nil
+	return &flushSnapshot{g: a.g, applied: a.g.machine.Applied()}, nil
 }
 
 // Restore installs the most recently received snapshot. Its data is in staged tables, not in the reader. A failure is
@@ -171,13 +171,13 @@ func (a *applier) Restore(r io.ReadCloser) error {
 }
 
 // flushSnapshot is a raft.FSMSnapshot whose data is the state engine's own files.
-type flushed struct {
+type flushSnapshot struct {
 	g       *Group
 	applied uint64
 }
 
 // Persist flushes the state up to the index that Snapshot recorded. Only then may the sink write the marker.
-func (f *flushed) Persist(sink raft.SnapshotSink) error {
+func (f *flushSnapshot) Persist(sink raft.SnapshotSink) error {
 	s, ok := sink.(*snapshotSink)
 	if !ok {
 		return errors.New("shardgroup: sink is of another store")
@@ -200,4 +200,4 @@ func (f *flushed) Persist(sink raft.SnapshotSink) error {
 }
 
 // Release does nothing.
-func (f *flushed) Release() {}
+func (f *flushSnapshot) Release() {}

@@ -18,7 +18,7 @@ func (k *maintenance) trimAudit(ctx context.Context) {
 	}
 	m := k.g.machine
 	most, age := limits()
-	old, _ := leader.Past(m.Moments(), k.g.ran.elapsed(), age)
+	old, _ := leader.Past(m.TimeMarkers(), k.g.uptime.elapsed(), age)
 	for ctx.Err() == nil {
 		kept, head, bytes := m.AuditBounds()
 		if kept == head {
@@ -42,7 +42,7 @@ func (k *maintenance) trimAudit(ctx context.Context) {
 			to, bytes, rest = s.Number, bytes-uint64(len(rest)-len(after)), after
 		}
 		// A row that is only partly trimmed stays whole. Do not propose again until there is more to remove.
-		if to == kept.Number || to <= k.trimmed || !k.own(ctx, fsm.Command{TrimAudit: &fsm.TrimAudit{To: to}}) {
+		if to == kept.Number || to <= k.trimmed || !k.propose(ctx, fsm.Command{TrimAudit: &fsm.TrimAudit{To: to}}) {
 			return
 		}
 		k.trimmed = to

@@ -40,7 +40,7 @@ func TestAuditReadsExpire(t *testing.T) {
 func TestAuditAgeSurvivesStarts(t *testing.T) {
 	c, g := readsAudited(t, 4*time.Second, 1<<30)
 	c.wait("a moment that only the records need", func() bool {
-		all := g.machine.Moments()
+		all := g.machine.TimeMarkers()
 		return len(all) > 0 && all[len(all)-1].Elapsed > 2*time.Second
 	})
 }

@@ -25,10 +25,10 @@ func TestFollowerTakesWhatItsMachineCanApply(t *testing.T) {
 	c.must(1, write(api.OpPut, "d", large))
 	c.equal(1)
 	// Its state machine blocks on the entry of a consistency check.
-	slow.host.surveys.mu.Lock()
-	release := sync.OnceFunc(slow.host.surveys.mu.Unlock)
+	slow.host.checker.mu.Lock()
+	release := sync.OnceFunc(slow.host.checker.mu.Unlock)
 	defer release() // or a failure could not close the cluster
-	if _, err := l.Mark(ctxFor(t, 30*time.Second), fsm.Mark{ID: [16]byte{1}}); err != nil {
+	if _, err := l.BeginCheck(ctxFor(t, 30*time.Second), fsm.Mark{ID: [16]byte{1}}); err != nil {
 		t.Error(err)
 	}
 	for i := range 90 {

@@ -30,18 +30,18 @@ func (g *Group) firstElection() {
 	}
 	t := g.host.cfg.Timing
 	ctx, cancel := context.WithTimeout(g.host.ctx, 4*t.Heartbeat)
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var probes sync.WaitGroup
+	defer probes.Wait()
 	defer cancel()
 	defer g.campaign()
 
 	voters := g.voters()
 	missing := len(voters)/2 + 1
-	standBack := time.Duration(0)
+	delay := time.Duration(0)
 	runs := make(chan struct{}, len(voters))
 	for i, s := range voters {
 		if s.ID != g.self {
-			asking.Go(func() {
+			probes.Go(func() {
 				if g.awaitMember(ctx, s.ID) {
 					runs <- struct{}{}
 				}
@@ -50,7 +50,7 @@ func (g *Group) firstElection() {
 		}
 		missing--
 		if g.spec.Preferred != g.host.cfg.NodeID {
-			standBack = t.Heartbeat/2 + time.Duration(i)*t.Heartbeat/10 // staggered, to avoid split votes
+			delay = t.Heartbeat/2 + time.Duration(i)*t.Heartbeat/10 // staggered, to avoid split votes
 		}
 	}
 	tick := time.NewTicker(g.pollEvery())
@@ -60,7 +60,7 @@ func (g *Group) firstElection() {
 		select {
 		case <-runs:
 			if missing--; missing == 0 {
-				timer := time.NewTimer(standBack)
+				timer := time.NewTimer(delay)
 				defer timer.Stop()
 				stand = timer.C
 			}
@@ -107,16 +107,16 @@ func (g *Group) pollEvery() time.Duration {
 // awaitMember waits until another member runs the group. It returns false if ctx ends or the replica stops first.
 func (g *Group) awaitMember(ctx context.Context, id raft.ServerID) bool {
 	node, incarnation := transport.SplitServerID(id)
-	question := binary.BigEndian.AppendUint32([]byte{confirmVersion}, 1)
-	question = appendQuestion(question, g.id, math.MaxUint64) // no term is higher
+	query := binary.BigEndian.AppendUint32([]byte{confirmVersion}, 1)
+	query = appendQuery(query, g.id, math.MaxUint64) // no term is higher
 	tick := time.NewTicker(g.pollEvery())
 	defer tick.Stop()
 	for {
 		one, cancel := context.WithTimeout(ctx, g.host.cfg.Timing.Heartbeat)
-		answer, err := g.host.cfg.Peers.CallIncarnation(one, node, incarnation, api.KindConfirm, question)
+		response, err := g.host.cfg.Peers.CallIncarnation(one, node, incarnation, api.KindConfirm, query)
 		cancel()
 		if err == nil {
-			if v, err := decodeVerdicts(answer, 1); err == nil && v[0] == 1 {
+			if v, err := decodeVerdicts(response, 1); err == nil && v[0] == 1 {
 				return true
 			}
 		}

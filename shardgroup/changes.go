@@ -33,7 +33,7 @@ func (g *Group) Changes(ctx context.Context, q *fsm.ChangesQuery) (*fsm.ChangesP
 	}
 	page, err := g.machine.Changes(q)
 	if err == nil { // a partition that arrived meanwhile may bring earlier changes
-		err = g.machine.Here(applied, q.Partitions...)
+		err = g.machine.CheckOwnedSince(applied, q.Partitions...)
 	}
 	return page, err
 }

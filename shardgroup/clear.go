@@ -31,11 +31,11 @@ func (h *Host) Rebuild(spec GroupSpec) (*Group, error) {
 	if _, err := spec.self(h.cfg.NodeID, h.cfg.Incarnation); err != nil {
 		return nil, err
 	}
-	old, err := h.take(spec.ID, spec.Generation)
+	old, err := h.reserveGroup(spec.ID, spec.Generation)
 	if err != nil {
 		return nil, err
 	}
-	defer h.untake(spec.ID)
+	defer h.unreserveGroup(spec.ID)
 	spec.phase = phaseClearing
 	if err := h.clear(spec, old); err != nil {
 		return nil, err
@@ -44,16 +44,16 @@ func (h *Host) Rebuild(spec GroupSpec) (*Group, error) {
 		_ = newGroupStable(h.stable, h.cfg.Spare, spec.ID, h.clock, h.fatal, func() {}).SetUint64(keyTerm, 0)
 	}
 	spec.phase = phaseBuilding
-	return h.startTaken(spec)
+	return h.startReserved(spec)
 }
 
 // Discard deletes this node's replica of a group.
 func (h *Host) Discard(id placement.GroupID) error {
-	old, err := h.take(id, 0)
+	old, err := h.reserveGroup(id, 0)
 	if err != nil {
 		return err
 	}
-	defer h.untake(id)
+	defer h.unreserveGroup(id)
 	b := h.logs.Get(groupKey(keyGroup, id))
 	if b == nil {
 		return nil
@@ -62,13 +62,13 @@ func (h *Host) Discard(id placement.GroupID) error {
 	if err != nil {
 		return err
 	}
-	spec.phase = phaseGoing
+	spec.phase = phaseRemoving
 	return h.clear(spec, old)
 }
 
 // reserveGroup marks a group as starting, and unregisters and returns its replica, or nil if there is none. newer is
 // the generation that will replace the replica, or 0 if none will.
-func (h *Host) take(id placement.GroupID, newer uint64) (*Group, error) {
+func (h *Host) reserveGroup(id placement.GroupID, newer uint64) (*Group, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g := h.groups[id]
@@ -86,7 +86,7 @@ func (h *Host) take(id placement.GroupID, newer uint64) (*Group, error) {
 	return g, nil
 }
 
-func (h *Host) untake(id placement.GroupID) {
+func (h *Host) unreserveGroup(id placement.GroupID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.starting, id)
@@ -102,7 +102,7 @@ func (h *Host) clear(spec GroupSpec, running *Group) error {
 		running.machine.Leave()
 	}
 	if !mutant.On(mutant.ClearedUnmarked) {
-		if err := h.remember(spec); err != nil {
+		if err := h.saveSpec(spec); err != nil {
 			return err
 		}
 	}
@@ -113,7 +113,7 @@ func (h *Host) clear(spec GroupSpec, running *Group) error {
 		return err
 	}
 	if first, _ := h.logs.Bounds(uint32(id)); first != 0 {
-		if err := h.logs.CutBack(uint32(id), first); err != nil {
+		if err := h.logs.TruncateBack(uint32(id), first); err != nil {
 			return fail(err)
 		}
 	}
@@ -123,7 +123,7 @@ func (h *Host) clear(spec GroupSpec, running *Group) error {
 	if err := h.state.RemoveGroup(id); err != nil {
 		return fail(err)
 	}
-	if spec.phase == phaseGoing {
+	if spec.phase == phaseRemoving {
 		if err := h.logs.Update(seglog.Change{Key: groupKey(keyGroup, id)}); err != nil {
 			return fail(err)
 		}

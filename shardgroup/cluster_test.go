@@ -316,7 +316,7 @@ func (c *cluster) stop(id placement.NodeID) *testNode {
 		return nil
 	}
 	// As a kill would: nothing gets out any more, nothing is handed over.
-	n.peers.Cut()
+	n.peers.Isolate()
 	if err := n.host.Close(); err != nil && n.host.Err() == nil {
 		c.t.Errorf("close %s: %v", id, err)
 	}

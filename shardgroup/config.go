@@ -36,7 +36,7 @@ type Config struct {
 	// rejects a store that is missing, belongs to another node or dates from an earlier start (stores.go). The caller
 	// persists the count after OpenHost and before the node sends any message. At 1, stores may be missing or lack a
 	// count. Zero disables the checks.
-	Life uint64
+	StartCount uint64
 	// Placed reports that the node is a member of the placement group.
 	Placed bool
 	// Spare is preallocated disk space that is released in pieces when the disk is full. May be nil.
@@ -50,7 +50,7 @@ type Config struct {
 	Clock *hlc.Clock
 	// ClockSettled is closed when Clock knows the agreed time. Until then, timestamps continue from the last known
 	// one. A new leader waits up to a second for it. Nil means that the clock is settled.
-	Settled <-chan struct{}
+	ClockSettled <-chan struct{}
 
 	Logger hclog.Logger // nil: none
 
@@ -71,7 +71,7 @@ type Config struct {
 	OnIndexBuilt func()
 
 	// BuildPause returns an additional pause after a step of an index build. May be nil.
-	BuildRest func(step time.Duration) time.Duration
+	BuildPause func(step time.Duration) time.Duration
 
 	// Timing of elections.
 	Timing Timing
@@ -133,7 +133,7 @@ type Config struct {
 
 	// Unthrottled disables the throttling of large reads and index builds. It is for virtual time, which does not
 	// advance during computation.
-	Unpaced bool
+	Unthrottled bool
 
 	// SpaceInterval is how often FreeSpace is polled. Zero means 500 ms.
 	SpaceInterval time.Duration

@@ -53,23 +53,23 @@ type confirmation struct {
 	begun        bool          // guarded by mu; no more reads can join
 	term, commit uint64        // guarded by mu; recorded by begin
 	votes        leader.Votes  // guarded by mu
-	rest         []raft.Server // guarded by mu; voters not queried yet
+	remaining    []raft.Server // guarded by mu; voters not queried yet
 	turn         uint32        // guarded by mu; replica.firstVoter when it was queued
 	ended        bool          // guarded by mu; decided, by votes or by an error
 
 	// joined holds the reads that wait through callback instead of in a goroutine. Both fields are guarded by
 	// replica.mu until the confirmation begins.
-	joined []any
-	answer Joined
+	joined   []any
+	callback JoinCallback
 }
 
 // JoinCallback completes the reads that joined a confirmation. snapshot reads their documents without waiting for
 // transactions: it fails on a document that has an intent (fsm.ErrIntent).
-type Joined func(reads []any, snapshot func(keys []fsm.ReadKey) fsm.Snapshot, err error)
+type JoinCallback func(reads []any, snapshot func(keys []fsm.ReadKey) fsm.Snapshot, err error)
 
 // hedgeDelay is how long the leader waits for the first voters before it queries the others too. A quorum suffices,
 // and the saved requests outweigh the occasional wait for a voter that has just stopped.
-const askRestAfter = 5 * time.Millisecond
+const hedgeDelay = 5 * time.Millisecond
 
 // maxCatchUp is how long joined reads wait for the state machine before they fail with ErrTimeout.
 const maxCatchUp = 100 * time.Millisecond
@@ -91,16 +91,16 @@ func (r *replica) ReadIndex(ctx context.Context) error {
 // before that.
 type ConfirmationBatch struct {
 	voters []raft.ServerID            // the voters that the batch queries
-	lanes  []*confirmLane             // the peers that the batch has marked busy
+	peers  []*confirmPeer             // the peers that the batch has marked busy
 	votes  map[placement.GroupID]Vote // follower votes that came with the read
 }
 
 // Send sends the confirmations.
 func (b *ConfirmationBatch) Send() {
-	for _, l := range b.lanes {
+	for _, l := range b.peers {
 		l.next()
 	}
-	b.voters, b.lanes = nil, nil
+	b.voters, b.peers = nil, nil
 }
 
 func (b *ConfirmationBatch) queries(s raft.Server) bool {
@@ -144,7 +144,7 @@ func (r *replica) awaitConfirmation(ctx context.Context, c *confirmation) error 
 // when they may proceed or have failed, so all callers must pass the same function. The callback runs on a goroutine
 // of the transport or the state machine and must not block. Join returns false, and does not call it, if the replica
 // is not serving as leader.
-func (r *replica) Join(read any, answer Joined) bool {
+func (r *replica) Join(read any, response JoinCallback) bool {
 	if !r.IsLeader() {
 		return false
 	}
@@ -154,10 +154,10 @@ func (r *replica) Join(read any, answer Joined) bool {
 		return false
 	}
 	c, made := r.joinLocked()
-	c.joined, c.answer = append(c.joined, read), answer
+	c.joined, c.callback = append(c.joined, read), response
 	r.mu.Unlock()
 	if made {
-		r.host.elastic.short.Add(1)
+		r.host.elastic.shortOps.Add(1)
 		r.queue(c, nil)
 	}
 	return true
@@ -206,7 +206,7 @@ func (r *replica) queue(c *confirmation, batch *ConfirmationBatch) {
 	}
 	need := votes.Need()
 	// Start with the voters that responded last time, unless the batch already queries others.
-	turn := r.favour.Load()
+	turn := r.firstVoter.Load()
 	first := int(turn % uint32(len(others)))
 	others = append(others[first:len(others):len(others)], others[:first]...)
 	if slices.ContainsFunc(others[need:], batch.queries) {
@@ -215,14 +215,14 @@ func (r *replica) queue(c *confirmation, batch *ConfirmationBatch) {
 	}
 	c.mu.Lock()
 	c.turn, c.votes = turn, votes
-	c.rest = others[need:]
+	c.remaining = others[need:]
 	c.mu.Unlock()
-	r.ask(c, others[:need], batch)
+	r.queryVoters(c, others[:need], batch)
 }
 
-func (r *replica) ask(c *confirmation, voters []raft.Server, batch *ConfirmationBatch) {
+func (r *replica) queryVoters(c *confirmation, voters []raft.Server, batch *ConfirmationBatch) {
 	for _, s := range voters {
-		r.host.confirm.ask(s.ID, question{confirmation: c, replica: r}, batch)
+		r.host.confirm.enqueue(s.ID, confirmQuery{confirmation: c, replica: r}, batch)
 	}
 }
 
@@ -258,22 +258,22 @@ func (r *replica) begin(c *confirmation) bool {
 
 // queryRemaining queries the voters that were left out, because one of the first said no, failed or is slow. Later
 // confirmations start with another voter.
-func (r *replica) askRest(c *confirmation) {
+func (r *replica) queryRemaining(c *confirmation) {
 	c.mu.Lock()
-	rest, turn := c.rest, c.turn
-	c.rest = nil
+	remaining, turn := c.remaining, c.turn
+	c.remaining = nil
 	if c.ended {
-		rest = nil
+		remaining = nil
 	}
 	c.mu.Unlock()
-	if len(rest) > 0 {
-		r.favour.CompareAndSwap(turn, turn+1)
-		r.ask(c, rest, nil)
+	if len(remaining) > 0 {
+		r.firstVoter.CompareAndSwap(turn, turn+1)
+		r.queryVoters(c, remaining, nil)
 	}
 }
 
 // recordVote counts one voter's response. A missing response counts as no.
-func (r *replica) voted(c *confirmation, yes bool) {
+func (r *replica) recordVote(c *confirmation, yes bool) {
 	c.mu.Lock()
 	verdict := c.votes.Vote(yes)
 	c.mu.Unlock()
@@ -285,7 +285,7 @@ func (r *replica) voted(c *confirmation, yes bool) {
 		r.decide(c, &NotLeaderError{Group: r.id})
 	case leader.Open:
 		if !yes {
-			r.askRest(c)
+			r.queryRemaining(c)
 		}
 	}
 }
@@ -318,15 +318,15 @@ func (r *replica) decide(c *confirmation, err error) {
 
 // catchUp releases the reads when the state machine has applied the read index.
 func (r *replica) catchUp(c *confirmation, commit uint64) {
-	var told atomic.Bool
-	tell := func(err error) {
-		if told.CompareAndSwap(false, true) {
+	var delivered atomic.Bool
+	deliverOnce := func(err error) {
+		if delivered.CompareAndSwap(false, true) {
 			r.deliver(c, err)
 		}
 	}
 	var late *time.Timer
 	if len(c.joined) > 0 {
-		late = time.AfterFunc(maxCatchUp, func() { tell(ErrTimeout) })
+		late = time.AfterFunc(maxCatchUp, func() { deliverOnce(ErrTimeout) })
 	}
 	r.applied.when(commit, func(reached bool) {
 		var err error
@@ -337,7 +337,7 @@ func (r *replica) catchUp(c *confirmation, commit uint64) {
 		if late != nil {
 			late.Stop()
 		}
-		tell(err)
+		deliverOnce(err)
 	})
 }
 
@@ -350,12 +350,12 @@ func (c *confirmation) end(err error) {
 // deliver calls the callback of the joined reads.
 func (r *replica) deliver(c *confirmation, err error) {
 	if len(c.joined) > 0 {
-		c.answer(c.joined, r.tryRead, err)
+		c.callback(c.joined, r.tryRead, err)
 	}
 }
 
 // confirmQuery is one confirmation's query to one voter.
-type question struct {
+type confirmQuery struct {
 	confirmation *confirmation
 	replica      *replica
 }
@@ -367,41 +367,41 @@ type confirmer struct {
 	served atomic.Uint64 // requests served for other nodes
 
 	mu     sync.Mutex
-	lanes  map[raft.ServerID]*confirmLane // guarded by mu
+	peers  map[raft.ServerID]*confirmPeer // guarded by mu
 	closed bool                           // guarded by mu; no more goroutines are started
 	bg     sync.WaitGroup                 // requests that must dial first
 }
 
 // confirmPeer sends the requests to one node. It has no goroutine. A request is sent by the goroutine that enqueues a
 // query while the peer is idle, or by the one that handles the previous response.
-type confirmLane struct {
+type confirmPeer struct {
 	c           *confirmer
 	node        placement.NodeID
 	incarnation string
 
 	mu     sync.Mutex
-	queue  []question  // guarded by mu; not sent yet
-	sent   []question  // guarded by mu; in flight
-	spare  []question  // guarded by mu; buffer for the next queue
-	busy   bool        // guarded by mu; a request is in flight or about to be sent
-	flight uint64      // guarded by mu; sequence number of the request in flight
-	slow   bool        // guarded by mu; that request has taken longer than hedgeDelay
-	timer  *time.Timer // guarded by mu; calls onTimeout for that request
-	drop   func()      // guarded by mu; cancels that request
+	queue  []confirmQuery // guarded by mu; not sent yet
+	sent   []confirmQuery // guarded by mu; in flight
+	spare  []confirmQuery // guarded by mu; buffer for the next queue
+	busy   bool           // guarded by mu; a request is in flight or about to be sent
+	seq    uint64         // guarded by mu; sequence number of the request in flight
+	slow   bool           // guarded by mu; that request has taken longer than hedgeDelay
+	timer  *time.Timer    // guarded by mu; calls onTimeout for that request
+	cancel func()         // guarded by mu; cancels that request
 }
 
 func newConfirmer(h *Host) *confirmer {
-	return &confirmer{host: h, lanes: make(map[raft.ServerID]*confirmLane)}
+	return &confirmer{host: h, peers: make(map[raft.ServerID]*confirmPeer)}
 }
 
-func (c *confirmer) lane(to raft.ServerID) *confirmLane {
+func (c *confirmer) peer(to raft.ServerID) *confirmPeer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l := c.lanes[to]
+	l := c.peers[to]
 	if l == nil {
-		l = &confirmLane{c: c}
+		l = &confirmPeer{c: c}
 		l.node, l.incarnation = transport.SplitServerID(to)
-		c.lanes[to] = l
+		c.peers[to] = l
 	}
 	return l
 }
@@ -421,22 +421,22 @@ func (c *confirmer) spawn(f func()) bool {
 func (c *confirmer) close() {
 	c.mu.Lock()
 	c.closed = true
-	lanes := slices.Collect(maps.Values(c.lanes))
+	lanes := slices.Collect(maps.Values(c.peers))
 	c.mu.Unlock()
 	for _, l := range lanes {
 		l.mu.Lock()
-		flight, drop := l.flight, l.drop
+		seq, drop := l.seq, l.cancel
 		l.mu.Unlock()
 		if drop != nil {
 			drop()
 		}
-		l.answered(flight, nil, ErrStopped)
+		l.handleResponse(seq, nil, ErrStopped)
 	}
 	c.bg.Wait()
 }
 
-func (c *confirmer) ask(to raft.ServerID, q question, batch *ConfirmationBatch) {
-	l := c.lane(to)
+func (c *confirmer) enqueue(to raft.ServerID, q confirmQuery, batch *ConfirmationBatch) {
+	l := c.peer(to)
 	l.mu.Lock()
 	l.queue = append(l.queue, q)
 	busy, slow := l.busy, l.slow
@@ -444,12 +444,12 @@ func (c *confirmer) ask(to raft.ServerID, q question, batch *ConfirmationBatch) 
 	l.mu.Unlock()
 	switch {
 	case busy && slow:
-		q.replica.askRest(q.confirmation)
+		q.replica.queryRemaining(q.confirmation)
 		return
 	case !busy && batch == nil:
 		l.next()
 	case !busy:
-		batch.lanes = append(batch.lanes, l)
+		batch.peers = append(batch.peers, l)
 	}
 	if batch != nil && !slices.Contains(batch.voters, to) {
 		batch.voters = append(batch.voters, to)
@@ -457,7 +457,7 @@ func (c *confirmer) ask(to raft.ServerID, q question, batch *ConfirmationBatch) 
 }
 
 // next sends the queued queries, if there are any. The caller has set busy.
-func (l *confirmLane) next() {
+func (l *confirmPeer) next() {
 	for {
 		l.mu.Lock()
 		batch := l.queue
@@ -486,25 +486,25 @@ func (l *confirmLane) next() {
 }
 
 // send sends the queries in one request.
-func (l *confirmLane) send(qs []question) {
-	body := encodeQuestions(qs)
+func (l *confirmPeer) send(qs []confirmQuery) {
+	body := encodeQueries(qs)
 	l.mu.Lock()
-	l.flight++
-	flight := l.flight
+	l.seq++
+	seq := l.seq
 	l.sent, l.slow = qs, false
 	if l.timer == nil {
-		l.timer = time.AfterFunc(askRestAfter, l.late)
+		l.timer = time.AfterFunc(hedgeDelay, l.onTimeout)
 	} else {
-		l.timer.Reset(askRestAfter)
+		l.timer.Reset(hedgeDelay)
 	}
 	l.mu.Unlock()
 	h := l.c.host
-	answered := func(answer []byte, err error) { l.answered(flight, answer, err) }
-	drop := h.cfg.Peers.Ask(l.node, l.incarnation, api.KindConfirm, body, answered)
+	onResponse := func(response []byte, err error) { l.handleResponse(seq, response, err) }
+	drop := h.cfg.Peers.CallAsync(l.node, l.incarnation, api.KindConfirm, body, onResponse)
 	if drop != nil {
 		l.mu.Lock()
-		if l.flight == flight && l.sent != nil {
-			l.drop = drop
+		if l.seq == seq && l.sent != nil {
+			l.cancel = drop
 		}
 		l.mu.Unlock()
 		return
@@ -513,27 +513,27 @@ func (l *confirmLane) send(qs []question) {
 	if !l.c.spawn(func() {
 		ctx, cancel := context.WithTimeout(h.ctx, h.cfg.RoundTrip.Extend(h.cfg.Timing.Heartbeat, 3))
 		defer cancel()
-		answered(h.cfg.Peers.CallIncarnation(ctx, l.node, l.incarnation, api.KindConfirm, body))
+		onResponse(h.cfg.Peers.CallIncarnation(ctx, l.node, l.incarnation, api.KindConfirm, body))
 	}) {
-		answered(nil, ErrStopped)
+		onResponse(nil, ErrStopped)
 	}
 }
 
 // onTimeout handles a slow response. On the first timeout, all waiting confirmations query their remaining voters. On
 // the second, the request is canceled.
-func (l *confirmLane) late() {
+func (l *confirmPeer) onTimeout() {
 	l.mu.Lock()
 	if l.sent == nil {
 		l.mu.Unlock()
 		return
 	}
-	flight, drop := l.flight, l.drop
+	seq, drop := l.seq, l.cancel
 	if l.slow {
 		l.mu.Unlock()
 		if drop != nil {
 			drop()
 		}
-		l.answered(flight, nil, ErrTimeout)
+		l.handleResponse(seq, nil, ErrTimeout)
 		return
 	}
 	l.slow = true
@@ -541,27 +541,27 @@ func (l *confirmLane) late() {
 	qs := append(slices.Clone(l.sent), l.queue...)
 	l.mu.Unlock()
 	for _, q := range qs {
-		q.replica.askRest(q.confirmation)
+		q.replica.queryRemaining(q.confirmation)
 	}
 }
 
 // handleResponse counts a voter's verdicts. An error counts as no for every query.
-func (l *confirmLane) answered(flight uint64, answer []byte, err error) {
+func (l *confirmPeer) handleResponse(seq uint64, response []byte, err error) {
 	l.mu.Lock()
-	if l.flight != flight || l.sent == nil {
+	if l.seq != seq || l.sent == nil {
 		l.mu.Unlock()
 		return // already canceled
 	}
 	qs := l.sent
-	l.sent, l.drop, l.slow = nil, nil, false
+	l.sent, l.cancel, l.slow = nil, nil, false
 	l.timer.Stop()
 	l.mu.Unlock()
 	var verdicts []byte
 	if err == nil {
-		verdicts, err = decodeVerdicts(answer, len(qs))
+		verdicts, err = decodeVerdicts(response, len(qs))
 	}
 	for i, q := range qs {
-		q.replica.voted(q.confirmation, err == nil && verdicts[i] == 1)
+		q.replica.recordVote(q.confirmation, err == nil && verdicts[i] == 1)
 	}
 	clear(qs)
 	l.mu.Lock()
@@ -579,23 +579,23 @@ func (l *confirmLane) answered(flight uint64, answer []byte, err error) {
 // identify the voter: the sender names the incarnation that it expects, and the transport compares that with the
 // connection's handshake.
 const (
-	confirmVersion  = 1
-	maxConfirmed    = 1 << 16
-	confirmHead     = 1 + 4
-	confirmQuestion = 4 + 8
+	confirmVersion    = 1
+	maxConfirmed      = 1 << 16
+	confirmHead       = 1 + 4
+	confirmQueryBytes = 4 + 8
 )
 
-func encodeQuestions(qs []question) []byte {
-	b := make([]byte, 0, confirmHead+len(qs)*confirmQuestion)
+func encodeQueries(qs []confirmQuery) []byte {
+	b := make([]byte, 0, confirmHead+len(qs)*confirmQueryBytes)
 	b = append(b, confirmVersion)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(qs)))
 	for _, q := range qs {
-		b = appendQuestion(b, q.replica.id, q.confirmation.termOf())
+		b = appendQuery(b, q.replica.id, q.confirmation.termOf())
 	}
 	return b
 }
 
-func appendQuestion(b []byte, g placement.GroupID, term uint64) []byte {
+func appendQuery(b []byte, g placement.GroupID, term uint64) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(g))
 	return binary.BigEndian.AppendUint64(b, term)
 }
@@ -621,21 +621,21 @@ func (c *confirmer) serve(_ context.Context, _ placement.NodeID, body []byte) ([
 	}
 	n := binary.BigEndian.Uint32(body[1:])
 	body = body[confirmHead:]
-	if n > maxConfirmed || uint64(n)*confirmQuestion != uint64(len(body)) {
+	if n > maxConfirmed || uint64(n)*confirmQueryBytes != uint64(len(body)) {
 		return nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("confirmation claims %d questions in %d bytes", n, len(body))}
 	}
-	answer := make([]byte, 0, confirmHead+int(n))
-	answer = append(answer, confirmVersion)
-	answer = binary.BigEndian.AppendUint32(answer, n)
-	for ; len(body) > 0; body = body[confirmQuestion:] {
+	response := make([]byte, 0, confirmHead+int(n))
+	response = append(response, confirmVersion)
+	response = binary.BigEndian.AppendUint32(response, n)
+	for ; len(body) > 0; body = body[confirmQueryBytes:] {
 		g := placement.GroupID(binary.BigEndian.Uint32(body))
 		term := binary.BigEndian.Uint64(body[4:])
 		verdict := byte(0)
 		if r := c.host.replica(g); r != nil && r.check() == nil && r.raft.CurrentTerm() <= term {
 			verdict = 1
 		}
-		answer = append(answer, verdict)
+		response = append(response, verdict)
 	}
 	c.served.Add(1)
-	return answer, nil
+	return response, nil
 }

@@ -29,7 +29,7 @@ func sleepyLeader(id placement.NodeID, c *Config) {
 func (c *cluster) connectToVoters() {
 	for _, id := range []placement.NodeID{"n2", "n3"} {
 		c.wait("a connection to "+string(id), func() bool {
-			_, err := c.node("n1").peers.CallIncarnation(ctxFor(c.t, time.Second), id, "", api.KindConfirm, encodeQuestions(nil))
+			_, err := c.node("n1").peers.CallIncarnation(ctxFor(c.t, time.Second), id, "", api.KindConfirm, encodeQueries(nil))
 			return err == nil
 		})
 	}
@@ -247,7 +247,7 @@ func TestConfirmNamesTheIncarnation(t *testing.T) {
 	asked := l.raft.CurrentTerm()
 	ask := func(to raft.ServerID, term uint64) (bool, error) {
 		asked := &confirmation{begun: true, term: term}
-		body := encodeQuestions([]question{{confirmation: asked, replica: &l.replica}})
+		body := encodeQueries([]confirmQuery{{confirmation: asked, replica: &l.replica}})
 		node, incarnation := transport.SplitServerID(to)
 		answer, err := l.host.cfg.Peers.CallIncarnation(ctxFor(t, time.Second), node, incarnation, api.KindConfirm, body)
 		if err != nil {
@@ -275,7 +275,7 @@ func TestConfirmNamesTheIncarnation(t *testing.T) {
 			t.Fatalf("%s confirmed a term below its own: %v %v", s.ID, yes, err)
 		}
 		name, incarnation := transport.SplitServerID(other)
-		if l.host.cfg.Peers.Ask(name, incarnation, api.KindConfirm, nil, func([]byte, error) {}) != nil {
+		if l.host.cfg.Peers.CallAsync(name, incarnation, api.KindConfirm, nil, func([]byte, error) {}) != nil {
 			t.Fatalf("incarnation 2 of %s was asked at incarnation 1", node)
 		}
 	}

@@ -28,7 +28,7 @@ func unhurried(t *testing.T, wait time.Duration) (*cluster, *Group) {
 func later(t *testing.T, l *Group, x *fsm.Txn) <-chan error {
 	t.Helper()
 	done := make(chan error, 1)
-	if !l.StartLater(fsm.Command{Txn: x}, func(_ fsm.Result, err error) { done <- err }) {
+	if !l.ProposeDeferred(fsm.Command{Txn: x}, func(_ fsm.Result, err error) { done <- err }) {
 		t.Fatal("the leader takes no deferred command")
 	}
 	return done
@@ -54,7 +54,7 @@ func prepared(t *testing.T, l *Group, doc string) *fsm.Txn {
 	t.Helper()
 	now := hlc.NewClock(nil).Now()
 	x := &fsm.Txn{ID: txn.ID(newRequest(now)), Epoch: 1, Prepare: &fsm.Prepare{
-		Home: 5, Deadline: now.Add(time.Minute), Born: now,
+		CoordinatorPartition: 5, Deadline: now.Add(time.Minute), FirstAttempt: now,
 		Part: txn.Part{Writes: []txn.Write{{Collection: 1, ID: doc, Ops: []txn.Op{{Op: api.OpPut, Body: raw(t, map[string]any{"n": 1})}}}}},
 	}}
 	res, err := l.ProposeTxn(ctxFor(t, 5*time.Second), fsm.Command{Txn: x}, now, false)
@@ -131,10 +131,10 @@ func TestPrepareFollowsDeferredRelease(t *testing.T) {
 	resolve := prepared(t, l, "a")
 	now := hlc.NewClock(nil).Now()
 	young := fsm.Command{Txn: &fsm.Txn{ID: txn.ID(newRequest(now)), Epoch: 1, Prepare: &fsm.Prepare{
-		Home: 5, Deadline: now.Add(time.Minute), Born: hlc.Max,
+		CoordinatorPartition: 5, Deadline: now.Add(time.Minute), FirstAttempt: hlc.Max,
 		Part: txn.Part{Writes: []txn.Write{{Collection: 1, ID: "a", Ops: []txn.Op{{Op: api.OpDelete}}}}},
 	}}}
-	var back *StepBack
+	var back *YieldError
 	if _, err := l.ProposeTxn(ctxFor(t, time.Minute), young, hlc.Max, false); !errors.As(err, &back) {
 		t.Fatalf("before the release: %v", err)
 	}

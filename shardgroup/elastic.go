@@ -18,7 +18,7 @@ import (
 // So a large read runs at full speed on an idle node, uses the spare CPU under light load, and still makes progress
 // on a busy node.
 type elastic struct {
-	short atomic.Uint64 // counts short operations
+	shortOps atomic.Uint64 // counts short operations
 
 	mu    sync.Mutex
 	share float64   // fraction of the CPUs; guarded by mu
@@ -28,9 +28,9 @@ type elastic struct {
 	begun  time.Time
 	before uint64 // shortOps at its start
 	busy   bool   // the previous interval had short operations
-	used   processors
+	used   cpuUsage
 
-	rested atomic.Int64 // nanoseconds
+	slept atomic.Int64 // nanoseconds
 }
 
 const (
@@ -39,30 +39,30 @@ const (
 	elasticSlice = time.Millisecond
 	// elasticSpan is the measurement interval, after which the share is adjusted.
 	elasticSpan = 100 * time.Millisecond
-	leastShare  = 1.0 / 8
+	minShare    = 1.0 / 8
 	// enoughIdle is the idle fraction of CPU time above which short operations do not queue.
-	enoughLeft = 1.0 / 8
+	enoughIdle = 1.0 / 8
 	// minSleep lets the runtime poll the network, which it does only when a processor is idle.
-	leastRest = 50 * time.Microsecond
+	minSleep = 50 * time.Microsecond
 	// maxSleep bounds one sleep, so that a canceled request ends soon. The remainder carries over to the next slice.
-	mostRest = 100 * time.Millisecond
+	maxSleep = 100 * time.Millisecond
 )
 
 // throttle sleeps as long as a slice with this CPU time requires.
-func (e *elastic) pay(worked time.Duration) {
+func (e *elastic) throttle(worked time.Duration) {
 	now := time.Now()
 	e.mu.Lock()
 	e.measureLocked(now)
-	rest := e.restLocked(now, worked, runtime.GOMAXPROCS(0))
+	rest := e.sleepTimeLocked(now, worked, runtime.GOMAXPROCS(0))
 	e.mu.Unlock()
 	if rest > 0 {
 		time.Sleep(rest)
-		e.rested.Add(int64(time.Since(now)))
+		e.slept.Add(int64(time.Since(now)))
 	}
 }
 
 // hasShortOps reports whether the last interval had short operations.
-func (e *elastic) others(now time.Time) bool {
+func (e *elastic) hasShortOps(now time.Time) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.measureLocked(now)
@@ -74,27 +74,27 @@ func (e *elastic) measureLocked(now time.Time) {
 	if !e.begun.IsZero() && now.Sub(e.begun) < elasticSpan {
 		return
 	}
-	used, short := readProcessors(), e.short.Load()
+	used, short := readCPUUsage(), e.shortOps.Load()
 	if e.begun.IsZero() || now.Sub(e.begun) > 10*elasticSpan { // no recent large read
 		e.share, e.busy = 1, false
 	} else {
 		e.busy = short != e.before
-		e.adjustLocked(used.left(&e.used, now.Sub(e.begun)))
+		e.adjustLocked(used.idleFraction(&e.used, now.Sub(e.begun)))
 	}
 	e.begun, e.before, e.used = now, short, used
 }
 
 // adjustLocked adjusts the share, given the idle fraction of CPU time.
 func (e *elastic) adjustLocked(left float64) {
-	if e.busy && left < enoughLeft {
-		e.share = max(e.share/2, leastShare)
+	if e.busy && left < enoughIdle {
+		e.share = max(e.share/2, minShare)
 	} else {
 		e.share = min(e.share*1.5, 1)
 	}
 }
 
 // sleepTimeLocked charges a slice to the share and returns how long its reader must sleep.
-func (e *elastic) restLocked(now time.Time, worked time.Duration, processors int) time.Duration {
+func (e *elastic) sleepTimeLocked(now time.Time, worked time.Duration, processors int) time.Duration {
 	if !e.busy {
 		e.free = now
 		return 0
@@ -105,7 +105,7 @@ func (e *elastic) restLocked(now time.Time, worked time.Duration, processors int
 	if e.share < 1 {
 		e.free = e.free.Add(time.Duration(float64(worked) / (e.share * float64(processors))))
 	}
-	return min(max(e.free.Sub(now), leastRest), mostRest)
+	return min(max(e.free.Sub(now), minSleep), maxSleep)
 }
 
 // LargeReads returns the CPU share of large reads, and how long they have slept since the start.
@@ -116,27 +116,27 @@ func (h *Host) LargeReads() (share float64, rested time.Duration) {
 	if h.elastic.begun.IsZero() {
 		share = 1
 	}
-	return share, time.Duration(h.elastic.rested.Load())
+	return share, time.Duration(h.elastic.slept.Load())
 }
 
 // throttled adds throttling to a footprint with ranges. Point reads are too short to need it.
-func (h *Host) paced(f fsm.Footprint) fsm.Footprint {
-	if len(f.Ranges) > 0 && !h.cfg.Unpaced {
-		f.Pacer = &sliced{of: &h.elastic}
+func (h *Host) throttled(f fsm.Footprint) fsm.Footprint {
+	if len(f.Ranges) > 0 && !h.cfg.Unthrottled {
+		f.Throttler = &throttledRead{of: &h.elastic}
 	}
 	return f
 }
 
 // throttledRead divides one read into slices.
-type sliced struct {
+type throttledRead struct {
 	of    *elastic
 	rows  uint
 	begun time.Time
 	had   time.Duration // threadTime at the start of the slice
 }
 
-// Pace is called before every row. It sleeps at the end of a slice.
-func (s *sliced) Pace() {
+// Throttle is called before every row. It sleeps at the end of a slice.
+func (s *throttledRead) Throttle() {
 	if s.rows++; s.rows%16 != 1 {
 		return
 	}
@@ -145,7 +145,7 @@ func (s *sliced) Pace() {
 		return
 	}
 	if !s.begun.IsZero() {
-		s.of.pay(workedOf(passed, threadTime()-s.had))
+		s.of.throttle(cpuTimeOf(passed, threadTime()-s.had))
 	}
 	s.begun, s.had = time.Now(), threadTime()
 }
@@ -153,7 +153,7 @@ func (s *sliced) Pace() {
 // cpuTimeOf estimates the CPU time of a slice from its elapsed time and the difference of two thread times. Waits for
 // the disk or a CPU delay no other work and do not count. After a wait the goroutine may run on another thread, and
 // the difference is then meaningless.
-func workedOf(passed, thread time.Duration) time.Duration {
+func cpuTimeOf(passed, thread time.Duration) time.Duration {
 	// The clocks are read at different instants, so the thread time may be slightly larger.
 	if thread > 0 && thread <= passed+elasticSlice {
 		return min(thread, passed)

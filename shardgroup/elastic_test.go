@@ -20,10 +20,10 @@ func TestElasticShare(t *testing.T) {
 		{true, 0, 0.5},
 		{true, 0.1, 0.25},
 		{true, 0, 0.125},
-		{true, 0, leastShare},
-		{true, 0, leastShare}, // always something
-		{true, 0.2, 1.5 * leastShare},
-		{false, 0, 2.25 * leastShare},
+		{true, 0, minShare},
+		{true, 0, minShare}, // always something
+		{true, 0.2, 1.5 * minShare},
+		{false, 0, 2.25 * minShare},
 	} {
 		e.busy = step.busy
 		if e.adjustLocked(step.left); e.share != step.want {
@@ -36,24 +36,24 @@ func TestElasticShare(t *testing.T) {
 func TestElasticRest(t *testing.T) {
 	now := time.Now()
 	e := elastic{share: 0.25, free: now}
-	if rest := e.restLocked(now, time.Millisecond, 2); rest != 0 {
+	if rest := e.sleepTimeLocked(now, time.Millisecond, 2); rest != 0 {
 		t.Errorf("alone a read rests for %v", rest)
 	}
 	e.busy = true
 	for i, want := range []time.Duration{2, 4, 6} { // a quarter of two processors: a ms takes two
-		if rest := e.restLocked(now, time.Millisecond, 2); rest != want*time.Millisecond {
+		if rest := e.sleepTimeLocked(now, time.Millisecond, 2); rest != want*time.Millisecond {
 			t.Errorf("slice %d at the same time: a rest of %v, want %d ms", i, rest, want)
 		}
 	}
-	if rest := e.restLocked(now.Add(time.Second), time.Millisecond, 2); rest != 2*time.Millisecond {
+	if rest := e.sleepTimeLocked(now.Add(time.Second), time.Millisecond, 2); rest != 2*time.Millisecond {
 		t.Errorf("a second later: a rest of %v", rest)
 	}
-	if rest := e.restLocked(now.Add(time.Second), time.Minute, 2); rest != mostRest {
-		t.Errorf("after a long slice: a rest of %v, want %v", rest, mostRest)
+	if rest := e.sleepTimeLocked(now.Add(time.Second), time.Minute, 2); rest != maxSleep {
+		t.Errorf("after a long slice: a rest of %v, want %v", rest, maxSleep)
 	}
 	e.share = 1
-	if rest := e.restLocked(now.Add(time.Hour), time.Millisecond, 2); rest != leastRest {
-		t.Errorf("with time left over: a rest of %v, want %v", rest, leastRest)
+	if rest := e.sleepTimeLocked(now.Add(time.Hour), time.Millisecond, 2); rest != minSleep {
+		t.Errorf("with time left over: a rest of %v, want %v", rest, minSleep)
 	}
 }
 
@@ -69,7 +69,7 @@ func TestElasticWork(t *testing.T) {
 		{30 * ms, -time.Hour, elasticSlice},
 		{30 * ms, 0, elasticSlice}, // the system does not tell
 	} {
-		if got := workedOf(c.passed, c.thread); got != c.want {
+		if got := cpuTimeOf(c.passed, c.thread); got != c.want {
 			t.Errorf("%v passed, the thread had %v: %v to pay for, want %v", c.passed, c.thread, got, c.want)
 		}
 	}
@@ -84,17 +84,17 @@ func TestElasticWork(t *testing.T) {
 // A read of a range pays once a millisecond, one of single documents never.
 func TestElasticSlices(t *testing.T) {
 	h := &Host{}
-	if f := h.paced(fsm.Footprint{Documents: make([]fsm.ReadKey, 1)}); f.Pacer != nil {
+	if f := h.throttled(fsm.Footprint{Documents: make([]fsm.ReadKey, 1)}); f.Throttler != nil {
 		t.Error("a read of a document is paced")
 	}
-	s := h.paced(fsm.Footprint{Ranges: make([]fsm.Range, 1)}).Pacer.(*sliced)
-	s.Pace()
+	s := h.throttled(fsm.Footprint{Ranges: make([]fsm.Range, 1)}).Throttler.(*throttledRead)
+	s.Throttle()
 	if !h.elastic.begun.IsZero() {
 		t.Error("the first row was paid for")
 	}
 	s.begun = s.begun.Add(-elasticSlice)
 	for range 16 {
-		s.Pace()
+		s.Throttle()
 	}
 	if h.elastic.begun.IsZero() {
 		t.Error("a slice was not paid for")

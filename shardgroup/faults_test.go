@@ -618,7 +618,7 @@ func TestReadAtPromise(t *testing.T) {
 		}
 	}()
 	for range 30 {
-		now, err := next.Look(ctxFor(t, 2*time.Second), nil)
+		now, err := next.ReadClock(ctxFor(t, 2*time.Second), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -669,7 +669,7 @@ func TestReadAtWaitsForItsDocuments(t *testing.T) {
 		})
 		return e
 	}
-	begin := func(keys []fsm.ReadKey, at hlc.Timestamp) *pending {
+	begin := func(keys []fsm.ReadKey, at hlc.Timestamp) *pendingRead {
 		t.Helper()
 		p := l.begin(at, fsm.Footprint{Documents: keys})
 		if p.err != nil {
@@ -745,7 +745,7 @@ func TestReadAtWaitsForItsDocuments(t *testing.T) {
 func TestNoPromiseBesideLostEntry(t *testing.T) {
 	c := seeded(t, 3, 1, nil)
 	l := c.leader(1)
-	now, err := l.Look(ctxFor(t, 2*time.Second), nil)
+	now, err := l.ReadClock(ctxFor(t, 2*time.Second), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -835,7 +835,7 @@ func TestEntryOfAnotherTermIsDropped(t *testing.T) {
 	}) {
 		t.Fatal("not proposed")
 	}
-	if a := <-done; a != errVoid {
+	if a := <-done; a != errStaleTerm {
 		t.Errorf("answer: %v", a)
 	}
 	c.must(1, write(api.OpPut, "real", raw(t, map[string]any{"v": 1})))
@@ -867,7 +867,7 @@ func TestPreferredLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := c.leader(7, "n2")
-	l.maintenance.hurry.Store(true)
+	l.maintenance.transferNow.Store(true)
 	c.wait("n2 to lead again", func() bool { return c.group("n2", 7).IsLeader() })
 }
 
@@ -887,7 +887,7 @@ func TestPreferAnother(t *testing.T) {
 			}
 		}
 	}
-	l.maintenance.hurry.Store(true)
+	l.maintenance.transferNow.Store(true)
 	c.wait("n3 to lead", func() bool { return c.group("n3", 7).IsLeader() })
 	var stopped []*testNode
 	for _, id := range c.order {

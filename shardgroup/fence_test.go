@@ -54,7 +54,7 @@ func TestFence(t *testing.T) {
 	default:
 	}
 	at := g.host.cfg.Clock.Now().Add(time.Hour) // far beyond what a clock would assign
-	if err := g.Redeem(ctxFor(t, 5*time.Second), f.Term, f.Token, fsm.Promise{To: at, Epoch: 1, Partitions: []placement.PartitionID{0}}); err != nil {
+	if err := g.CloseAndRelease(ctxFor(t, 5*time.Second), f.Term, f.Token, fsm.CloseTimestamp{To: at, Epoch: 1, Partitions: []placement.PartitionID{0}}); err != nil {
 		t.Fatal(err)
 	}
 	if got := g.Machine().Ceiling(); got < at {
@@ -64,7 +64,7 @@ func TestFence(t *testing.T) {
 	if o.Err != nil || o.Result.Wire.Time <= uint64(at) {
 		t.Fatalf("fenced until a promise at %d, the write has time %d, %v", at, o.Result.Wire.Time, o.Err)
 	}
-	if err := g.Redeem(ctxFor(t, 5*time.Second), f.Term, f.Token, fsm.Promise{To: at + 1, Epoch: 1}); !errors.Is(err, ErrFenceBroken) {
+	if err := g.CloseAndRelease(ctxFor(t, 5*time.Second), f.Term, f.Token, fsm.CloseTimestamp{To: at + 1, Epoch: 1}); !errors.Is(err, ErrFenceBroken) {
 		t.Fatalf("one fence, two promises: %v", err)
 	}
 
@@ -73,7 +73,7 @@ func TestFence(t *testing.T) {
 		t.Fatal(err)
 	}
 	var stale *fsm.Error
-	err = g.Redeem(ctxFor(t, 5*time.Second), f.Term, f.Token, fsm.Promise{To: at + 1<<30, Epoch: 1, Partitions: []placement.PartitionID{0, 5}})
+	err = g.CloseAndRelease(ctxFor(t, 5*time.Second), f.Term, f.Token, fsm.CloseTimestamp{To: at + 1<<30, Epoch: 1, Partitions: []placement.PartitionID{0, 5}})
 	if !errors.As(err, &stale) || stale.Code != api.CodeStaleEpoch {
 		t.Fatalf("a promise for a partition that is not owned: %v", err)
 	}
@@ -97,7 +97,7 @@ func TestFenceEnds(t *testing.T) {
 	refused := false
 	for fenced(g) == 1 {
 		_, _, err := g.Fence(ctxFor(t, 5*time.Second), nil, nil)
-		refused = refused || errors.Is(err, ErrFenceRefused)
+		refused = refused || errors.Is(err, ErrFenceRejected)
 	}
 	if o := <-done; o.Err != nil {
 		t.Fatal(o.Err)
@@ -105,7 +105,8 @@ func TestFenceEnds(t *testing.T) {
 	if !refused {
 		t.Fatal("fences were begun beside a write that had waited for half a second")
 	}
-	if err := g.Redeem(ctxFor(t, 5*time.Second), f.Term, f.Token, fsm.Promise{To: 1}); !errors.Is(err, ErrFenceBroken) {
+	if err := g.CloseAndRelease(ctxFor(t, 5*time.Second), f.Term, f.Token, fsm.CloseTimestamp{To: 1}); !errors.Is(err,
+		ErrFenceBroken) {
 		t.Fatalf("promised by a fence that was over: %v", err)
 	}
 	f, _, err = g.Fence(ctxFor(t, 5*time.Second), nil, nil)
@@ -114,7 +115,7 @@ func TestFenceEnds(t *testing.T) {
 	}
 	done = writing(t, g, "b")
 	eventually(t, "the write is kept back", func() bool { return fenced(g) == 1 })
-	g.Release(f.Term, f.Token)
+	g.ReleaseFence(f.Term, f.Token)
 	if o := <-done; o.Err != nil {
 		t.Fatal(o.Err)
 	}
@@ -133,7 +134,8 @@ func TestFenceEndsWithLeadership(t *testing.T) {
 	}
 	next := c.leader(1, g.host.cfg.NodeID)
 	for _, at := range []*Group{g, next} {
-		if err := at.Redeem(ctxFor(t, 5*time.Second), f.Term, f.Token, fsm.Promise{To: 1, Epoch: 1}); err == nil {
+		if err := at.CloseAndRelease(ctxFor(t, 5*time.Second), f.Term, f.Token,
+			fsm.CloseTimestamp{To: 1, Epoch: 1}); err == nil {
 			t.Fatalf("promised at %s by a fence of an earlier term", at.host.cfg.NodeID)
 		}
 	}

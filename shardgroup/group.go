@@ -23,19 +23,19 @@ type Group struct {
 	writer      writer
 	snaps       *snapshotStore
 	apply       *applier
-	promise     promises
-	resolved    resolvedHere
+	ceiling     ceilingRaiser
+	resolved    resolvedTracker
 	maintenance maintenance
-	locks       lockBook
+	locks       lockTable
 	shared      atomic.Pointer[sharedFlush] // for the next snapshot; nil: the group flushes on its own
 
 	recovery recoveryCounts
 
 	// quorumFull is set while the members with free disk space do not form a quorum. The leader then rejects writes
 	// with it, even if its own disk has space.
-	short atomic.Pointer[DiskFullError]
+	quorumFull atomic.Pointer[DiskFullError]
 
-	ran running // how long the group has run
+	uptime uptime // how long the group has run
 
 	record    chan struct{}                    // semaphore; held while the group record is written to disk
 	applying  atomic.Pointer[time.Time]        // when Apply began its batch; nil: it is idle
@@ -54,10 +54,10 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 		return nil, err
 	}
 	g.writer.init(g)
-	g.promise.g = g
+	g.ceiling.g = g
 	g.tryRead = func(keys []fsm.ReadKey) fsm.Snapshot { return g.machine.TryRead(keys) }
 	g.maintenance.g = g
-	g.maintenance.late = make(chan struct{}, 1)
+	g.maintenance.recoverNow = make(chan struct{}, 1)
 	g.locks.init()
 	g.onReady = g.becomeLeader
 	g.onLost = g.loseLeadership
@@ -70,9 +70,9 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 	}
 	g.machine, err = fsm.Open(fsm.Options{
 		Group: spec.ID, Engine: h.state, Logger: h.cfg.Logger, Locate: h.cfg.Locate,
-		OnMark: func(index uint64, k fsm.Mark, pin func() (*fsm.Survey, error)) {
+		OnMark: func(index uint64, k fsm.Mark, pin func() (*fsm.ConsistencyCheck, error)) {
 			if index > before { // an older entry is being replayed after a restart, and has no waiter
-				h.surveys.applied(spec.ID, index, k, pin)
+				h.checker.applied(spec.ID, index, k, pin)
 			}
 		},
 	})
@@ -87,7 +87,7 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 		return nil, err
 	}
 	g.stable = newGroupStable(h.stable, h.cfg.Spare, spec.ID, h.clock, h.fatal, g.stopRaftGoroutine)
-	if err := h.checkMeet(spec.ID, g.snaps.marker(), g.machine.Applied(), g.logs, g.stable); err != nil {
+	if err := h.checkConsistent(spec.ID, g.snaps.marker(), g.machine.Applied(), g.logs, g.stable); err != nil {
 		return nil, err
 	}
 	if spec.Generation == 0 {
@@ -98,14 +98,14 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 	if err := g.takeOver(g.logs, g.stable, g.snaps); err != nil {
 		return nil, fmt.Errorf("shardgroup: take %s over: %w", spec.ID, err)
 	}
-	g.logs.ahead = g.ahead
+	g.logs.mayWriteAsync = g.mayWriteAsync
 	g.apply = &applier{g: g}
 	if err := g.readMembers(); err != nil {
 		return nil, err
 	}
 	g.applied.advance(g.machine.Applied())
 	h.cfg.Clock.Observe(g.machine.Latest())
-	g.ran.learn(g.machine)
+	g.uptime.update(g.machine)
 	g.trans, err = h.cfg.Peers.Raft(spec.ID, transport.RaftOptions{
 		Timeout:       max(h.cfg.Timing.Heartbeat, 200*time.Millisecond),
 		AppendTimeout: h.cfg.StallLimit + time.Second,
@@ -113,9 +113,9 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 		HeartbeatEvery: h.cfg.Timing.heartbeatEvery(),
 		RoundTrip:      h.cfg.RoundTrip,
 
-		MayRest:  g.mayRest,
-		Receiver: g.snaps,
-		Room:     g.awaitMachine,
+		MayQuiesce:    g.mayQuiesce,
+		Receiver:      g.snaps,
+		AwaitCapacity: g.awaitMachine,
 		Durable: func(index uint64, cancel <-chan struct{}) error {
 			return g.logs.Durable(index, cancel, g.stop)
 		},
@@ -127,7 +127,7 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 	}
 	g.logs.stored = g.trans.Stored
 	if h.critical.Load() {
-		g.trans.RefuseEntries(errCritical)
+		g.trans.RejectEntries(errCritical)
 	}
 	conf := h.cfg.raftConfig(g.self, g.notify, g.log.Named("raft"))
 	if spec.Preferred != "" && spec.Preferred != h.cfg.NodeID {
@@ -167,7 +167,7 @@ func (g *Group) readMembers() error {
 // section 10.2.1). Raft then counts the leader's own copy too early. To compensate, the transport delays each
 // follower's response until the entries are durable here (RaftOptions.Durable). A group with one voter needs no
 // response, so it must write synchronously. So must a configuration entry, which may leave one voter.
-func (g *Group) ahead(logs []*raft.Log) bool {
+func (g *Group) mayWriteAsync(logs []*raft.Log) bool {
 	if !g.running.Load() || g.raft.State() != raft.Leader {
 		return false
 	}
@@ -218,7 +218,7 @@ func (g *Group) Prefer(n placement.NodeID) error {
 	if n == g.Preferred() {
 		return nil
 	}
-	if err := g.remember(n, g.building.Load()); err != nil {
+	if err := g.saveSpec(n, g.building.Load()); err != nil {
 		return err
 	}
 	g.preferred.Store(&n)
@@ -226,13 +226,13 @@ func (g *Group) Prefer(n placement.NodeID) error {
 }
 
 // saveSpec writes the group record. The caller holds g.record.
-func (g *Group) remember(preferred placement.NodeID, building bool) error {
+func (g *Group) saveSpec(preferred placement.NodeID, building bool) error {
 	spec := g.spec
-	spec.Preferred, spec.phase = preferred, phaseWhole
+	spec.Preferred, spec.phase = preferred, phaseComplete
 	if building {
 		spec.phase = phaseBuilding
 	}
-	return g.host.remember(spec)
+	return g.host.saveSpec(spec)
 }
 
 // Machine returns this replica's state machine, for metrics and tests. To read documents, use Snapshot.
@@ -240,8 +240,8 @@ func (g *Group) Machine() *fsm.Machine { return g.machine }
 
 // becomeLeader is called after the first entry of a term is applied, and before any request is served in that term.
 func (g *Group) becomeLeader(term uint64) {
-	g.promise.reset()
-	g.promise.awaitCeiling(g.host.ctx) // otherwise writes would get timestamps in the future
+	g.ceiling.reset()
+	g.ceiling.awaitCeiling(g.host.ctx) // otherwise writes would get timestamps in the future
 	g.writer.open(term, g.machine.Clock(), g.machine.Ceiling())
 	g.maintenance.begin(term)
 }

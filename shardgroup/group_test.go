@@ -257,7 +257,7 @@ func TestNewLeaderKnowsWhatItInherited(t *testing.T) {
 		held := errors.New("held back by the test")
 		var next *Group
 		for _, id := range []placement.NodeID{"n2", "n3"} {
-			c.group(id, 1).trans.RefuseEntries(held)
+			c.group(id, 1).trans.RejectEntries(held)
 		}
 		c.wait("another node to be elected", func() bool {
 			for _, id := range []placement.NodeID{"n2", "n3"} {
@@ -279,7 +279,7 @@ func TestNewLeaderKnowsWhatItInherited(t *testing.T) {
 			}
 		}
 		for _, id := range []placement.NodeID{"n2", "n3"} {
-			c.group(id, 1).trans.RefuseEntries(nil)
+			c.group(id, 1).trans.RejectEntries(nil)
 		}
 		c.isolate("n1", false)
 		if missing != nil { // the schedule that matters

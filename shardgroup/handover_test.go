@@ -27,7 +27,7 @@ func TestReadsBesideHandOver(t *testing.T) {
 	step(fsm.Move{Fence: &fsm.MoveFence{To: 2}})
 	ctx := ctxFor(t, 30*time.Second)
 	ones := []placement.CollectionID{1}
-	if _, _, err := g.Fence(ctx, ones, ones); !errors.Is(err, ErrFenceRefused) {
+	if _, _, err := g.Fence(ctx, ones, ones); !errors.Is(err, ErrFenceRejected) {
 		t.Errorf("a fence is whole without a partition that may come back: %v", err)
 	}
 	short := g.Machine().TryRead([]fsm.ReadKey{key})
@@ -36,7 +36,7 @@ func TestReadsBesideHandOver(t *testing.T) {
 	if err := g.resolveIntents(ctx, &foot, 0); err != nil {
 		t.Fatal(err)
 	}
-	whole, err := g.Wholly(func() error { step(fsm.Move{Unfence: &fsm.MoveUnfence{}}); return nil })
+	whole, err := g.ReadWhole(func() error { step(fsm.Move{Unfence: &fsm.MoveUnfence{}}); return nil })
 	if whole || err != nil {
 		t.Errorf("what was read while a partition came is whole: %v", err)
 	}

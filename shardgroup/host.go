@@ -25,16 +25,16 @@ import (
 // Shutdown order: the groups, the host's own goroutines, the engines. After a fatal error the node sends no more
 // messages, but goroutines that are blocked on a failed disk may never return.
 type Host struct {
-	cfg     Config
-	log     hclog.Logger
-	logs    *seglog.Log
-	state   *mvcc.Engine
-	stable  StableStore
-	places  *sealedStore // until StartPlacement takes it; nil: none exists yet
-	confirm *confirmer
-	surveys *surveyor
-	clock   *stopwatch
-	writers writers
+	cfg            Config
+	log            hclog.Logger
+	logs           *seglog.Log
+	state          *mvcc.Engine
+	stable         StableStore
+	placementStore *sealedStore // until StartPlacement takes it; nil: none exists yet
+	confirm        *confirmer
+	checker        *consistencyChecker
+	clock          *stopwatch
+	writers        writers
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -57,11 +57,11 @@ type Host struct {
 	starting  map[placement.GroupID]bool   // guarded by mu
 	closed    bool                         // guarded by mu
 
-	sending  pace          // limits the rate of outgoing snapshots
-	incoming sync.Mutex    // serializes the space checks of incoming snapshots
-	elastic  elastic       // throttles large reads and index builds
-	building chan struct{} // semaphore; held during a step of an index build
-	revising chan struct{} // semaphore; held while a group revises its in-memory index entries
+	snapshotLimiter rateLimiter   // limits the rate of outgoing snapshots
+	incoming        sync.Mutex    // serializes the space checks of incoming snapshots
+	elastic         elastic       // throttles large reads and index builds
+	building        chan struct{} // semaphore; held during a step of an index build
+	revising        chan struct{} // semaphore; held while a group revises its in-memory index entries
 
 	trimming chan struct{} // semaphore; held while logs are truncated or a replica is deleted
 
@@ -79,14 +79,14 @@ func OpenHost(cfg Config) (*Host, error) {
 		h.cancel()
 		return nil, errors.Join(err, h.closeStores())
 	}
-	cfg.Peers.HandleAtOnce(api.KindConfirm, h.confirm.serve)
+	cfg.Peers.HandleInline(api.KindConfirm, h.confirm.serve)
 	h.measureSpace()
 	w := newWatchdog(h)
 	h.spawn(w.watch)
 	h.spawn(w.probeDisk)
 	h.spawn(h.watchSpace)
 	h.spawn(h.trim)
-	h.spawn(h.surveys.run)
+	h.spawn(h.checker.run)
 	return h, nil
 }
 
@@ -103,10 +103,10 @@ func newHost(cfg Config) *Host {
 		revising: make(chan struct{}, 1),
 		building: make(chan struct{}, 1),
 	}
-	h.sending.rate = cfg.SnapshotRate
+	h.snapshotLimiter.rate = cfg.SnapshotRate
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.confirm = newConfirmer(h)
-	h.surveys = newSurveyor(h)
+	h.checker = newConsistencyChecker(h)
 	return h
 }
 
@@ -117,14 +117,14 @@ func (h *Host) openStores() (err error) {
 			return fmt.Errorf("shardgroup: create %s: %w", dir, err)
 		}
 	}
-	o := seglog.Options{Owner: h.owner(), Existing: cfg.Life > 1, Keys: cfg.Keys}
+	o := seglog.Options{Owner: h.owner(), Existing: cfg.StartCount > 1, Keys: cfg.Keys}
 	// The log is truncated by whole segments. Larger ones would leave followers much less than the budget allows.
 	o.MaxSegment = min(seglog.DefaultMaxSegment, cfg.LogBytes/8)
 	if h.logs, err = openNodeLog(cfg.FS, cfg.path("log"), o, h.log, h.fatal); err != nil {
 		return err
 	}
 	// A store that was once initialized must be opened, never re-created.
-	begun := cfg.Life > 1 || cfg.Life == 1 && h.Begun()
+	begun := cfg.StartCount > 1 || cfg.StartCount == 1 && h.Begun()
 	if begun {
 		if err := h.checkState(cfg.path("state")); err != nil {
 			return err
@@ -147,7 +147,7 @@ func (h *Host) openStores() (err error) {
 	}
 	votes := cfg.path("raft.db")
 	if begun {
-		if err := h.present(votes); err != nil {
+		if err := h.requireFile(votes); err != nil {
 			return err
 		}
 	}
@@ -167,7 +167,7 @@ func (h *Host) openStores() (err error) {
 	if err := h.findPlacement(); err != nil {
 		return err
 	}
-	if cfg.Life != 0 {
+	if cfg.StartCount != 0 {
 		if err := h.checkGroups(); err != nil {
 			return err
 		}
@@ -177,13 +177,13 @@ func (h *Host) openStores() (err error) {
 
 // findPlacement opens the placement group's store if it exists.
 func (h *Host) findPlacement() error {
-	if h.cfg.Life == 0 {
+	if h.cfg.StartCount == 0 {
 		return nil
 	}
 	path := h.cfg.path("placement", "raft.db")
 	placed := h.logs.Get(groupKey(keyPlaced, 0)) != nil || h.cfg.Placed && len(h.logs.Groups(keyGroup)) > 0
-	if err := h.present(path); err != nil {
-		if errors.Is(err, ErrPart) && !placed {
+	if err := h.requireFile(path); err != nil {
+		if errors.Is(err, ErrBadStore) && !placed {
 			return nil
 		}
 		return err
@@ -192,7 +192,7 @@ func (h *Host) findPlacement() error {
 	if err != nil {
 		return err
 	}
-	h.places = store
+	h.placementStore = store
 	if _, err := store.Get(stampKey); err != nil && !placed {
 		return nil // the node crashed before it wrote the stamp, so it never voted or acknowledged an entry
 	}
@@ -208,8 +208,8 @@ func (h *Host) closeStores() error {
 	if h.stable != nil {
 		errs = append(errs, h.stable.Close())
 	}
-	if h.places != nil {
-		errs = append(errs, h.places.Close())
+	if h.placementStore != nil {
+		errs = append(errs, h.placementStore.Close())
 	}
 	dead := h.dead.Load()
 	if dead && !h.cfg.JoinAfterFatal {
@@ -260,7 +260,7 @@ func (h *Host) recoverGroup(id placement.GroupID) error {
 		return err
 	}
 	switch spec.phase {
-	case phaseGoing:
+	case phaseRemoving:
 		return h.clear(spec, nil)
 	case phaseClearing:
 		if err := h.clear(spec, nil); err != nil {
@@ -301,12 +301,12 @@ func (h *Host) StartGroup(spec GroupSpec) (*Group, error) {
 	}
 	h.starting[spec.ID] = true
 	h.mu.Unlock()
-	defer h.untake(spec.ID)
-	return h.startTaken(spec)
+	defer h.unreserveGroup(spec.ID)
+	return h.startReserved(spec)
 }
 
 // startReserved starts a replica of a group that the caller has marked as starting.
-func (h *Host) startTaken(spec GroupSpec) (*Group, error) {
+func (h *Host) startReserved(spec GroupSpec) (*Group, error) {
 	g, err := h.start(spec)
 	h.mu.Lock()
 	closed := h.closed
@@ -327,14 +327,14 @@ func (h *Host) startTaken(spec GroupSpec) (*Group, error) {
 
 // start persists the spec and opens the group.
 func (h *Host) start(spec GroupSpec) (*Group, error) {
-	if err := h.remember(spec); err != nil {
+	if err := h.saveSpec(spec); err != nil {
 		return nil, err
 	}
 	return openGroup(h, spec)
 }
 
 // saveSpec writes the group record if it has changed.
-func (h *Host) remember(spec GroupSpec) error {
+func (h *Host) saveSpec(spec GroupSpec) error {
 	key, record := groupKey(keyGroup, spec.ID), encodeGroup(spec)
 	if bytes.Equal(h.logs.Get(key), record) {
 		return nil
@@ -426,7 +426,7 @@ func (h *Host) fatal(err error) {
 	}
 	h.fatalErr.Store(&err)
 	if h.cfg.Peers != nil { // nil under OpenStopped
-		h.cfg.Peers.Cut()
+		h.cfg.Peers.Isolate()
 	}
 	h.log.Error("fatal", "error", err)
 	if h.cfg.OnFatal != nil {

@@ -16,25 +16,25 @@ const buildIdle = 100 * time.Millisecond
 // The groups of a node take turns. While clients are active, the node pauses after each step for as long as the step
 // took from proposal to apply. That time grows with the write load.
 func (k *maintenance) build(ctx context.Context) {
-	pulse := k.g.newPulse(buildIdle)
-	defer pulse.stop()
-	rest := pulse.timer
+	ticker := k.g.newIdleTicker(buildIdle)
+	defer ticker.stop()
+	rest := ticker.timer
 	unbuilt := k.g.unbuilt // nil after a failed step, whose own entry must not start the next attempt
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-rest.C:
-		case <-pulse.news:
+		case <-ticker.wake:
 		case <-unbuilt:
 		}
 		unbuilt = k.g.unbuilt
 		step := k.g.machine.NextBuild()
-		if step == nil || k.g.shortOfDisk() != nil {
-			if next := k.learn(); next != buildIdle {
+		if step == nil || k.g.checkDiskSpace() != nil {
+			if next := k.updateStatistics(); next != buildIdle {
 				rest.Reset(next)
 			} else {
-				pulse.rest(step != nil)
+				ticker.schedule(step != nil)
 			}
 			continue
 		}
@@ -61,17 +61,17 @@ func (k *maintenance) buildStep(ctx context.Context, step *fsm.BuildIndex) bool 
 	if err != nil {
 		return false
 	}
-	if passed && !k.own(ctx, fsm.Command{BuildIndex: step}) {
+	if passed && !k.propose(ctx, fsm.Command{BuildIndex: step}) {
 		return false
 	}
 	next := k.g.machine.NextBuild()
 	if h.cfg.OnIndexBuilt != nil && (next == nil || next.Index != step.Index) {
 		h.cfg.OnIndexBuilt()
 	}
-	if next != nil && !h.cfg.Unpaced && h.elastic.others(time.Now()) {
+	if next != nil && !h.cfg.Unthrottled && h.elastic.hasShortOps(time.Now()) {
 		rest := time.Since(begin)
-		if h.cfg.BuildRest != nil {
-			rest += h.cfg.BuildRest(rest)
+		if h.cfg.BuildPause != nil {
+			rest += h.cfg.BuildPause(rest)
 		}
 		select {
 		case <-time.After(rest):

@@ -13,19 +13,19 @@ import (
 
 // elsewhere simulates a coordinator partition that has committed, and resolves at the group's leader.
 type elsewhere struct {
-	at      txn.Answer
+	at      txn.Response
 	resolve func(context.Context, *fsm.Txn) error
 }
 
-func (e *elsewhere) Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error) {
+func (e *elsewhere) Step(ctx context.Context, x *fsm.Txn) (txn.Response, error) {
 	if x.Resolve == nil {
 		return e.at, nil
 	}
 	x.Epoch = 1
-	return txn.Answer{State: txn.Done}, e.resolve(ctx, x)
+	return txn.Response{State: txn.Done}, e.resolve(ctx, x)
 }
 
-func (e *elsewhere) Decision(context.Context, placement.PartitionID, txn.ID) (txn.Answer, error) {
+func (e *elsewhere) Decision(context.Context, placement.PartitionID, txn.ID) (txn.Response, error) {
 	return e.at, nil
 }
 
@@ -41,7 +41,7 @@ func TestSnapshotResolvesIntents(t *testing.T) {
 		for _, now := range []bool{true, false} {
 			at := prepared(t, l, "a").Resolve.At
 			l.host.SetResolver(&elsewhere{
-				at: txn.Answer{State: txn.Committed, At: at},
+				at: txn.Response{State: txn.Committed, At: at},
 				resolve: func(ctx context.Context, x *fsm.Txn) error {
 					_, err := l.Propose(ctx, fsm.Command{Txn: x})
 					return err
@@ -71,16 +71,16 @@ func TestHoldsListsNothing(t *testing.T) {
 	resolve := prepared(t, l, "a")
 	prepared(t, l, "b")
 	h := l.machine.IntentsOn([]fsm.ReadKey{{Collection: 1, ID: "a"}})
-	if len(h) != 1 || h[0].ID != resolve.ID || !l.holds(&h[0]) {
+	if len(h) != 1 || h[0].ID != resolve.ID || !l.isPrepared(&h[0]) {
 		t.Fatalf("%+v holds the document, want the transaction %s", h, resolve.ID)
 	}
-	if n := testing.AllocsPerRun(10_000, func() { l.holds(&h[0]) }); n != 0 {
+	if n := testing.AllocsPerRun(10_000, func() { l.isPrepared(&h[0]) }); n != 0 {
 		t.Errorf("it makes %v allocations to find one transaction", n)
 	}
 	if _, err := l.Propose(ctxFor(t, 30*time.Second), fsm.Command{Txn: resolve}); err != nil {
 		t.Fatal(err)
 	}
-	if l.holds(&h[0]) {
+	if l.isPrepared(&h[0]) {
 		t.Error("a transaction that is resolved still holds its documents")
 	}
 }
@@ -95,7 +95,7 @@ func TestChangesResolveIntents(t *testing.T) {
 	from := l.Machine().Clock()
 	at := prepared(t, l, "a").Resolve.At
 	l.host.SetResolver(&elsewhere{
-		at: txn.Answer{State: txn.Committed, At: at},
+		at: txn.Response{State: txn.Committed, At: at},
 		resolve: func(ctx context.Context, x *fsm.Txn) error {
 			_, err := l.Propose(ctx, fsm.Command{Txn: x})
 			return err
@@ -115,7 +115,7 @@ func TestIntentResolvedElsewhere(t *testing.T) {
 	at := prepared(t, l, "a").Resolve.At
 	key := fsm.ReadKey{Epoch: 1, Collection: 1, ID: "a"}
 	l.host.SetResolver(&elsewhere{
-		at: txn.Answer{State: txn.Committed, At: at},
+		at: txn.Response{State: txn.Committed, At: at},
 		resolve: func(ctx context.Context, x *fsm.Txn) error {
 			c.isolate(l.host.cfg.NodeID, true)
 			_, err := c.leader(1, l.host.cfg.NodeID).Propose(ctx, fsm.Command{Txn: x})
@@ -158,7 +158,7 @@ func TestPartitionComesUnresolved(t *testing.T) {
 	at := resolve.Resolve.At
 	l.NoteResolved(Resolved{Time: at, Index: l.Machine().Applied()}) // as said before it came
 	here := func(f fsm.Footprint) bool {
-		s, ok := l.SnapshotHere(at, f)
+		s, ok := l.LocalSnapshot(at, f)
 		if ok {
 			s.Close()
 		}

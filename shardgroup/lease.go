@@ -37,7 +37,7 @@ type seenLease struct {
 
 // due returns the commands that end expired history leases. If the disk stays full it ends all leases, so that the
 // versions they retain can be collected.
-func (w *leaseWatch) due(leases []fsm.HeldHistory, full bool, now time.Time) (ends []fsm.EndLease) {
+func (w *leaseWatch) due(leases []fsm.LeaseUsage, full bool, now time.Time) (ends []fsm.EndLease) {
 	if !full {
 		w.full = time.Time{}
 	} else if w.full.IsZero() {
@@ -77,16 +77,16 @@ func (k *maintenance) endLeases(ctx context.Context, w *leaseWatch, now time.Tim
 	w.next = now.Add(leaseTick)
 	leases := k.g.machine.Leases()
 	for _, end := range w.due(leases, k.g.host.full.Load(), now) {
-		if !k.own(ctx, fsm.Command{EndLease: &end}) {
+		if !k.propose(ctx, fsm.Command{EndLease: &end}) {
 			break
 		}
 		if end.Why != fsm.LeaseDone {
-			l := leases[slices.IndexFunc(leases, func(l fsm.HeldHistory) bool { return l.ID == end.ID })]
+			l := leases[slices.IndexFunc(leases, func(l fsm.LeaseUsage) bool { return l.ID == end.ID })]
 			k.g.log.Info("history lease ended", "collection", l.ID.Collection, "owner", l.Owner, "why", end.Why.String(), "kept_bytes", l.Bytes)
 		}
 	}
-	for _, c := range k.g.machine.Forsaken() {
-		if !k.own(ctx, fsm.Command{Drop: &fsm.Drop{Collection: c}}) {
+	for _, c := range k.g.machine.PurgeableCollections() {
+		if !k.propose(ctx, fsm.Command{Drop: &fsm.Drop{Collection: c}}) {
 			break
 		}
 	}

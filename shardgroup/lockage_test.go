@@ -45,7 +45,7 @@ func TestLockByAge(t *testing.T) {
 	}
 	l.locks.mu.Lock()
 	defer l.locks.mu.Unlock()
-	if len(l.locks.wanted) > 0 {
-		t.Errorf("still wanted: %v", l.locks.wanted)
+	if len(l.locks.requests) > 0 {
+		t.Errorf("still wanted: %v", l.locks.requests)
 	}
 }

@@ -27,15 +27,15 @@ var aboutPeers = map[string]bool{
 // reports how many it suppressed.
 type raftLogger struct {
 	hclog.Logger
-	seen *complaints
+	seen *messageLimiter
 }
 
-type complaints struct {
+type messageLimiter struct {
 	mu   sync.Mutex
-	last map[string]*complaint // guarded by mu; by message: raft has a few dozen
+	last map[string]*messageState // guarded by mu; by message: raft has a few dozen
 }
 
-type complaint struct {
+type messageState struct {
 	since   time.Time // start of the current run of repetitions
 	last    time.Time // last occurrence
 	at      time.Time // last time it was logged
@@ -43,18 +43,18 @@ type complaint struct {
 }
 
 func newRaftLogger(l hclog.Logger) hclog.Logger {
-	return raftLogger{Logger: l, seen: &complaints{last: make(map[string]*complaint)}}
+	return raftLogger{Logger: l, seen: &messageLimiter{last: make(map[string]*messageState)}}
 }
 
 // allow reports whether to log a message, how many copies were suppressed before it, and whether it has recurred for
 // at least quietEvery.
-func (c *complaints) allow(msg string) (ok bool, dropped int, lasting bool) {
+func (c *messageLimiter) allow(msg string) (ok bool, dropped int, lasting bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
 	s := c.last[msg]
 	if s == nil {
-		s = &complaint{}
+		s = &messageState{}
 		c.last[msg] = s
 	}
 	if now.Sub(s.last) >= quietEvery/2 {

@@ -42,7 +42,7 @@ type logStore struct {
 	stop  func() // exits raft's goroutine, which would panic on the error
 	busy  busy   // start of the oldest write in flight, for the watchdog
 	// mayWriteAsync reports whether these entries may be replicated while they are being written. Nil means never.
-	ahead func([]*raft.Log) bool
+	mayWriteAsync func([]*raft.Log) bool
 	// stored is called with the last index after each append. It must not block. May be nil.
 	stored func(last uint64)
 
@@ -173,8 +173,8 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	}
 	w, synced := s.begin(next), s.traced.begin(logs)
 	var err error
-	if s.ahead != nil && s.ahead(logs) {
-		err = s.log.AppendLater(uint32(s.group), next, logEntries(logs), func(err error) {
+	if s.mayWriteAsync != nil && s.mayWriteAsync(logs) {
+		err = s.log.AppendAsync(uint32(s.group), next, logEntries(logs), func(err error) {
 			if synced != nil {
 				synced()
 			}
@@ -215,7 +215,7 @@ func (s *logStore) begin(first uint64) *logWrite {
 	defer s.mu.Unlock()
 	w := &logWrite{first: first, begun: s.busy.clock.now()}
 	s.writes = append(s.writes, w)
-	s.lookLocked()
+	s.publishWritesLocked()
 	return w
 }
 
@@ -234,12 +234,12 @@ func (s *logStore) end(w *logWrite, err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.writes = slices.DeleteFunc(s.writes, func(o *logWrite) bool { return o == w })
-	s.lookLocked()
+	s.publishWritesLocked()
 	return nil
 }
 
 // publishWritesLocked wakes the callers of Durable, and updates oldest and busy.
-func (s *logStore) lookLocked() {
+func (s *logStore) publishWritesLocked() {
 	s.wakeLocked()
 	if len(s.writes) == 0 {
 		s.oldest.Store(0)
@@ -334,7 +334,7 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	if back != 0 {
 		// Truncating a suffix is synced, because the entries that replace it depend on that.
 		w := s.begin(back)
-		return s.end(w, s.log.CutBack(uint32(s.group), back))
+		return s.end(w, s.log.TruncateBack(uint32(s.group), back))
 	}
 	return nil
 }
@@ -359,7 +359,7 @@ func (s *logStore) hide(low, high uint64) (back uint64, err error) {
 		s.dropCacheLocked()
 		return low, nil
 	case low == s.first:
-		return 0, s.cutFrontLocked(high)
+		return 0, s.truncateFrontLocked(high)
 	default:
 		s.last = low - 1
 		s.dropCacheLocked()
@@ -373,7 +373,7 @@ func (s *logStore) trim(upto uint64) {
 	var err error
 	s.mu.Lock()
 	if upto = min(upto, s.last-1); !s.closed && s.first != 0 && upto >= s.first {
-		err = s.cutFrontLocked(upto)
+		err = s.truncateFrontLocked(upto)
 	}
 	s.mu.Unlock()
 	if err != nil {
@@ -383,11 +383,11 @@ func (s *logStore) trim(upto uint64) {
 
 // truncateFrontLocked removes a proper prefix of the log. It does not wait for the disk: a crash can only bring back
 // entries that a snapshot covers.
-func (s *logStore) cutFrontLocked(upto uint64) error {
+func (s *logStore) truncateFrontLocked(upto uint64) error {
 	if mutant.On(mutant.LogCutTooFar) {
 		upto = min(upto+1<<10, s.last-1)
 	}
-	if err := s.log.CutFront(uint32(s.group), upto); err != nil {
+	if err := s.log.TruncateFront(uint32(s.group), upto); err != nil {
 		return fmt.Errorf("shardgroup: truncate the log of %s: %w", s.group, err)
 	}
 	s.first = upto + 1

@@ -417,7 +417,7 @@ func TestLogStoreAhead(t *testing.T) {
 	}
 	gate := make(chan struct{})
 	held.gate.Store(&gate)
-	s.ahead = func([]*raft.Log) bool { return true }
+	s.mayWriteAsync = func([]*raft.Log) bool { return true }
 	if err := s.StoreLogs([]*raft.Log{entry(2, 1), entry(3, 1)}); err != nil {
 		t.Fatal(err)
 	}
@@ -465,7 +465,7 @@ func TestLogStoreAhead(t *testing.T) {
 	if err := <-cut; err != nil {
 		t.Fatal(err)
 	}
-	s.ahead = nil
+	s.mayWriteAsync = nil
 	if err := s.StoreLogs([]*raft.Log{entry(3, 2)}); err != nil {
 		t.Fatal(err)
 	}
@@ -488,7 +488,7 @@ func TestLogStoreAheadBreaks(t *testing.T) {
 	eventually(t, "the next segment, whose preparation would meet the fault first", func() bool { return l.Metrics().Free > 0 })
 	fatal := make(chan error, 1)
 	s := openLogStore(l, 1, newStopwatch(), func(err error) { fatal <- err }, func() {})
-	s.ahead = func([]*raft.Log) bool { return true }
+	s.mayWriteAsync = func([]*raft.Log) bool { return true }
 	fail.fail.Store(true)
 	if err := s.StoreLogs([]*raft.Log{{Index: 1, Term: 1}}); err != nil {
 		t.Fatal(err)

@@ -26,9 +26,9 @@ type maintenance struct {
 	cancel context.CancelFunc // guarded by mu; stops the loops of the current term
 	bg     sync.WaitGroup
 
-	compared atomic.Uint64 // digests proposed
-	late     chan struct{} // wakes recoverTxns: a command waits for an overdue transaction
-	hurry    atomic.Bool   // transfer leadership without delay; for tests
+	compared    atomic.Uint64 // digests proposed
+	recoverNow  chan struct{} // wakes recoverTxns: a command waits for an overdue transaction
+	transferNow atomic.Bool   // transfer leadership without delay; for tests
 
 	// Owned by run.
 	digestAt   uint64    // applied index of the last digest
@@ -40,7 +40,7 @@ type maintenance struct {
 	history    hlc.Timestamp // group clock when no history horizon was left to raise
 	trimmed    uint64        // the last audit record whose removal was proposed
 
-	moveAfter time.Time // earliest next leadership transfer; owned by watch
+	transferAfter time.Time // earliest next leadership transfer; owned by watch
 }
 
 const (
@@ -49,11 +49,11 @@ const (
 	digestIdle = 15 * time.Second
 	// preferAfter is how long a new leader waits before it transfers leadership to the preferred member, which may
 	// have only just restarted.
-	preferAfter = 5 * time.Second
-	moveRetry   = 20 * time.Second
+	preferAfter   = 5 * time.Second
+	transferRetry = 20 * time.Second
 	// maxFollowerLag is by how many entries the target of a leadership transfer may lag. Writes stop until it has
 	// caught up.
-	nearEnough = 256
+	maxFollowerLag = 256
 )
 
 func (k *maintenance) begin(term uint64) {
@@ -62,7 +62,7 @@ func (k *maintenance) begin(term uint64) {
 	defer k.mu.Unlock()
 	ctx, cancel := context.WithCancel(k.g.host.ctx)
 	k.cancel = cancel
-	for _, loop := range [...]func(context.Context){k.watch, k.run, k.settle, k.build} {
+	for _, loop := range [...]func(context.Context){k.watch, k.run, k.recoverTxns, k.build} {
 		k.bg.Go(func() { loop(ctx) })
 	}
 }
@@ -80,31 +80,31 @@ func (k *maintenance) end() {
 
 // watch runs the periodic work that must not block on an internal proposal.
 func (k *maintenance) watch(ctx context.Context) {
-	k.moveAfter = time.Now().Add(preferAfter)
-	defer k.g.short.Store(nil)
-	pulse := k.g.newPulse(maintenanceTick)
-	defer pulse.stop()
+	k.transferAfter = time.Now().Add(preferAfter)
+	defer k.g.quorumFull.Store(nil)
+	ticker := k.g.newIdleTicker(maintenanceTick)
+	defer ticker.stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-pulse.timer.C:
-		case <-pulse.news:
+		case <-ticker.timer.C:
+		case <-ticker.wake:
 		}
 		now := time.Now()
 		k.g.writer.step(func(s *leader.Scheduler) {
 			s.Expire(now, k.g.host.cfg.ProposalTimeout, ErrTimeout, ErrOutcomeUnknown)
 		})
-		k.move(ctx, now)
-		k.g.measureMembers()
-		pulse.rest(k.g.flying.Load() > 0 || k.g.short.Load() != nil || k.hurry.Load())
+		k.transferIfNeeded(ctx, now)
+		k.g.checkMemberDisks()
+		ticker.schedule(k.g.inflight.Load() > 0 || k.g.quorumFull.Load() != nil || k.transferNow.Load())
 	}
 }
 
 // checkMemberDisks checks whether the members with free disk space form a quorum. If they do not, proposals could
 // only end with an unknown outcome. Members report a full disk in their responses to appends and heartbeats. The last
 // report stays valid, because an unreachable member cannot help to form a quorum either.
-func (g *Group) measureMembers() {
+func (g *Group) checkMemberDisks() {
 	var full []placement.NodeID
 	voters := g.voters()
 	for _, s := range voters {
@@ -114,10 +114,10 @@ func (g *Group) measureMembers() {
 		}
 	}
 	if len(voters)-len(full) > len(voters)/2 {
-		g.short.Store(nil)
+		g.quorumFull.Store(nil)
 		return
 	}
-	g.short.Store(&DiskFullError{Group: g.id, Nodes: full})
+	g.quorumFull.Store(&DiskFullError{Group: g.id, Nodes: full})
 }
 
 // run proposes the group's internal commands.
@@ -126,50 +126,50 @@ func (k *maintenance) run(ctx context.Context) {
 	k.digestAt, k.digestTime = k.g.applied.load(), now
 	k.sweepTime = now
 	var leases leaseWatch
-	pulse := k.g.newPulse(maintenanceTick)
-	defer pulse.stop()
+	ticker := k.g.newIdleTicker(maintenanceTick)
+	defer ticker.stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-pulse.timer.C:
-		case <-pulse.news:
+		case <-ticker.timer.C:
+		case <-ticker.wake:
 		}
 		now := time.Now()
-		k.compare(ctx, now)
+		k.compareDigests(ctx, now)
 		k.endLeases(ctx, &leases, now)
-		if k.forget(ctx, now) {
+		if k.collectGarbage(ctx, now) {
 			k.collectEntries(ctx)
 		}
-		pulse.rest(false)
+		ticker.schedule(false)
 	}
 }
 
 // propose proposes an internal command and reports whether it succeeded. The loops retry failures in a later round.
-func (k *maintenance) own(ctx context.Context, c fsm.Command) bool {
+func (k *maintenance) propose(ctx context.Context, c fsm.Command) bool {
 	ctx, cancel := context.WithTimeout(ctx, k.g.host.cfg.ProposalTimeout)
 	defer cancel()
-	_, err := k.g.proposeOwn(ctx, c)
+	_, err := k.g.proposeInternal(ctx, c)
 	return err == nil
 }
 
 // compareDigests proposes a digest comparison if one is due.
-func (k *maintenance) compare(ctx context.Context, now time.Time) {
+func (k *maintenance) compareDigests(ctx context.Context, now time.Time) {
 	applied := k.g.applied.load()
 	since := applied - k.digestAt
 	if since < k.g.host.cfg.DigestEvery && (since <= 1 || now.Sub(k.digestTime) < digestIdle) {
 		return
 	}
-	if k.own(ctx, k.g.machine.DigestCommand()) {
+	if k.propose(ctx, k.g.machine.DigestCommand()) {
 		k.digestAt, k.digestTime = k.g.applied.load(), now
 		k.compared.Add(1)
 	}
 }
 
 // transferIfNeeded transfers leadership if this node's disk is full or another member is preferred.
-func (k *maintenance) move(ctx context.Context, now time.Time) {
+func (k *maintenance) transferIfNeeded(ctx context.Context, now time.Time) {
 	full := k.g.host.full.Load()
-	if now.Before(k.moveAfter) && !full && !k.hurry.Load() {
+	if now.Before(k.transferAfter) && !full && !k.transferNow.Load() {
 		return
 	}
 	to := k.g.Preferred()
@@ -184,16 +184,16 @@ func (k *maintenance) move(ctx context.Context, now time.Time) {
 	k.g.log.Info("handing leadership over", "to", to, "disk_full", full)
 	if err := k.g.TransferLeadership(ctx, to); err != nil {
 		k.g.log.Warn("leadership was not handed over", "to", to, "error", err)
-		k.moveAfter = now.Add(moveRetry)
+		k.transferAfter = now.Add(transferRetry)
 	}
 }
 
 // sweepPause is the pause between the steps of a long garbage scan, which leaves time for other work.
-const sweepRest = 20 * time.Millisecond
+const sweepPause = 20 * time.Millisecond
 
 // collectGarbage raises the horizons and collects the versions below them, once per SweepInterval. It reports whether
 // it completed a scan.
-func (k *maintenance) forget(ctx context.Context, now time.Time) bool {
+func (k *maintenance) collectGarbage(ctx context.Context, now time.Time) bool {
 	cfg := &k.g.host.cfg
 	if now.Sub(k.sweepTime) < cfg.SweepInterval {
 		return false
@@ -235,7 +235,7 @@ func (k *maintenance) collect(ctx context.Context, find func() (fsm.Garbage, err
 			return false
 		}
 		for i := range garbage.Collects {
-			if !k.own(ctx, fsm.Command{Collect: &garbage.Collects[i]}) {
+			if !k.propose(ctx, fsm.Command{Collect: &garbage.Collects[i]}) {
 				return false
 			}
 		}
@@ -244,7 +244,7 @@ func (k *maintenance) collect(ctx context.Context, find func() (fsm.Garbage, err
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(sweepRest):
+		case <-time.After(sweepPause):
 		}
 	}
 	return false
@@ -259,14 +259,14 @@ func (k *maintenance) raiseHorizons(ctx context.Context) {
 	if m.Level() < placement.Level2 {
 		return // moments need this level, which is set seconds after every node has been upgraded
 	}
-	moments := m.Moments()
-	clock, present := m.Clock(), m.Reached()
-	present.Elapsed = k.g.ran.elapsed()
+	moments := m.TimeMarkers()
+	clock, present := m.Clock(), m.CurrentTimeMarker()
+	present.Elapsed = k.g.uptime.elapsed()
 	now := cfg.Clock.Now()
-	past := func(age time.Duration) (fsm.Moment, bool) {
+	past := func(age time.Duration) (fsm.TimeMarker, bool) {
 		if mutant.On(mutant.HorizonByWall) {
 			old := min(now.Add(-age), clock)
-			return fsm.Moment{Clock: old, Youngest: uint64(old)}, true
+			return fsm.TimeMarker{Clock: old, NewestRequest: uint64(old)}, true
 		}
 		if age == 0 {
 			return present, true
@@ -281,10 +281,10 @@ func (k *maintenance) raiseHorizons(ctx context.Context) {
 	}
 	var h fsm.Horizon
 	requests, history := m.Horizons()
-	if requests.Millis() < max(clock, hlc.Timestamp(present.Youngest)).Millis() {
+	if requests.Millis() < max(clock, hlc.Timestamp(present.NewestRequest)).Millis() {
 		waits(cfg.RequestIDTTL)
 		if old, ok := past(cfg.RequestIDTTL); ok {
-			if to, ok := leader.Forget(requests, old, now); ok {
+			if to, ok := leader.RequestIDHorizon(requests, old, now); ok {
 				h.RequestIDs = to
 			}
 		}
@@ -320,10 +320,10 @@ func (k *maintenance) raiseHorizons(ctx context.Context) {
 		waits(age) // this process may exit before the records expire
 	}
 	if h.RequestIDs != 0 || len(h.History) > 0 {
-		k.own(ctx, fsm.Command{Horizon: &h})
+		k.propose(ctx, fsm.Command{Horizon: &h})
 	}
 	if shortest != 0 && leader.NextMoment(moments, present.Elapsed, shortest) {
-		k.own(ctx, fsm.Command{Moment: &present})
+		k.propose(ctx, fsm.Command{TimeMarker: &present})
 	}
 }
 
@@ -333,34 +333,34 @@ func (g *Group) ClockAgo(age time.Duration) hlc.Timestamp {
 	if mutant.On(mutant.RecordsByWall) {
 		return g.host.cfg.Clock.Now().Add(-age)
 	}
-	past, _ := leader.Past(g.machine.Moments(), g.ran.elapsed(), age)
+	past, _ := leader.Past(g.machine.TimeMarkers(), g.uptime.elapsed(), age)
 	return past.Clock
 }
 
 // uptime measures how long a group has run. It is the elapsed time of the last moment, plus this process's monotonic
 // time since the replica applied or loaded that moment. Only measured time counts, so the sum can be too small but
 // never too large.
-type running struct {
-	at atomic.Pointer[ranSince]
+type uptime struct {
+	at atomic.Pointer[uptimeBase]
 }
 
-type ranSince struct {
+type uptimeBase struct {
 	elapsed time.Duration
 	since   time.Time
 }
 
 // update reads the last moment from the state machine. Calls must not be concurrent.
-func (r *running) learn(m *fsm.Machine) {
+func (r *uptime) update(m *fsm.Machine) {
 	var last time.Duration
-	if moments := m.Moments(); len(moments) > 0 {
+	if moments := m.TimeMarkers(); len(moments) > 0 {
 		last = moments[len(moments)-1].Elapsed
 	}
 	if at := r.at.Load(); at == nil || at.elapsed != last {
-		r.at.Store(&ranSince{elapsed: last, since: time.Now()})
+		r.at.Store(&uptimeBase{elapsed: last, since: time.Now()})
 	}
 }
 
-func (r *running) elapsed() time.Duration {
+func (r *uptime) elapsed() time.Duration {
 	at := r.at.Load()
 	return at.elapsed + time.Since(at.since)
 }

@@ -19,7 +19,7 @@ import (
 
 // appliedConfig is a group's configuration with the index of its log entry. Raft exposes only the latest
 // configuration, which may be uncommitted, and not its index.
-type configured struct {
+type appliedConfig struct {
 	index uint64
 	conf  raft.Configuration
 }
@@ -28,7 +28,7 @@ type configured struct {
 // configurations that are replayed after a restart.
 func (r *replica) configure(index uint64, c raft.Configuration) {
 	if index > r.members.Load().index {
-		r.members.Store(&configured{index, c})
+		r.members.Store(&appliedConfig{index, c})
 	}
 }
 
@@ -72,15 +72,15 @@ func (r *replica) ChangeMembers(ctx context.Context, c placement.Change, at uint
 	if mutant.On(mutant.MembersMistaken) {
 		at = 0 // disables raft's check of the previous configuration
 	}
-	if c.Act == placement.Remove && !mutant.On(mutant.MajorityLeft) {
-		if err := r.mayLose(id); err != nil {
+	if c.Action == placement.Remove && !mutant.On(mutant.MajorityLeft) {
+		if err := r.checkRemoval(id); err != nil {
 			return err
 		}
 	}
 	done := make(chan error, 1)
 	r.host.spawn(func() { // raft blocks until the previous change is committed
 		var f raft.IndexFuture
-		switch c.Act {
+		switch c.Action {
 		case placement.Remove:
 			f = r.raft.RemoveServer(id, at, enqueueLimit)
 		case placement.AddLearner:
@@ -88,7 +88,7 @@ func (r *replica) ChangeMembers(ctx context.Context, c placement.Change, at uint
 		case placement.Promote:
 			f = r.raft.AddVoter(id, raft.ServerAddress(c.Server.Node), at, enqueueLimit)
 		default:
-			done <- fmt.Errorf("shardgroup: %d is no change of members", c.Act)
+			done <- fmt.Errorf("shardgroup: %d is no change of members", c.Action)
 			return
 		}
 		entry, ok := f.(raft.ApplyFuture)
@@ -113,35 +113,35 @@ func (r *replica) ChangeMembers(ctx context.Context, c placement.Change, at uint
 const enqueueLimit = time.Second
 
 // errNoQuorumLeft reports that a removal would leave the group without a quorum.
-var errStranded = errors.New("too few of the other members answer and are close behind")
+var errNoQuorumLeft = errors.New("too few of the other members answer and are close behind")
 
 // checkRemoval rejects the removal of a voter unless a quorum of the remaining voters is caught up. Otherwise the
 // group could commit nothing, not even the removal.
-func (r *replica) mayLose(id raft.ServerID) error {
+func (r *replica) checkRemoval(id raft.ServerID) error {
 	voters, alive := 0, 0
 	for _, s := range r.voters() {
 		switch {
 		case s.ID == id:
 			continue
-		case s.ID == r.self, r.follows(s.ID):
+		case s.ID == r.self, r.isCaughtUp(s.ID):
 			alive++
 		}
 		voters++
 	}
 	if alive <= voters/2 {
-		return fmt.Errorf("shardgroup: %s keeps member %s for now: %w (start them, and wait until they have caught up)", r.id, id, errStranded)
+		return fmt.Errorf("shardgroup: %s keeps member %s for now: %w (start them, and wait until they have caught up)", r.id, id, errNoQuorumLeft)
 	}
 	return nil
 }
 
 // isCaughtUp reports whether a member is responsive and lags by at most maxFollowerLag entries.
-func (r *replica) follows(id raft.ServerID) bool {
+func (r *replica) isCaughtUp(id raft.ServerID) bool {
 	p := r.trans.Progress(id)
-	return r.answers(&p) && p.LastIndex+nearEnough >= r.raft.LastIndex()
+	return r.isResponsive(&p) && p.LastIndex+maxFollowerLag >= r.raft.LastIndex()
 }
 
 // isResponsive reports whether a member has recently accepted an append or heartbeat, and has free disk space.
-func (r *replica) answers(p *transport.Progress) bool {
+func (r *replica) isResponsive(p *transport.Progress) bool {
 	return p.Success && !p.Full && time.Since(p.At) < 2*r.host.cfg.Timing.Heartbeat+time.Second
 }
 
@@ -151,14 +151,14 @@ func (g *Group) Generation() uint64 { return g.spec.Generation }
 // Building reports the progress of a new replica on this node to its leader, whose commit index is index. It waits
 // for that index until ctx ends. A replica that has applied it has every entry that the node's previous replica may
 // have acknowledged. The replica persists that fact, and grants votes from then on.
-func (h *Host) Building(ctx context.Context, id placement.GroupID, generation, index uint64) (placement.Building, error) {
+func (h *Host) Building(ctx context.Context, id placement.GroupID, generation, index uint64) (placement.BuildProgress, error) {
 	if id == 0 {
 		p := h.Placement()
 		switch {
 		case p == nil:
 			return placement.Absent, nil
-		case index == 0 || !p.reaches(ctx, index):
-			return placement.Begun, nil
+		case index == 0 || !p.awaitApplied(ctx, index):
+			return placement.Started, nil
 		}
 		return placement.Complete, nil
 	}
@@ -166,15 +166,15 @@ func (h *Host) Building(ctx context.Context, id placement.GroupID, generation, i
 	if !ok || g.spec.Generation != generation && !mutant.On(mutant.PredecessorWhole) || g.check() != nil {
 		return placement.Absent, nil
 	}
-	if index == 0 || !g.reaches(ctx, index) {
-		return placement.Begun, nil
+	if index == 0 || !g.awaitApplied(ctx, index) {
+		return placement.Started, nil
 	}
 	return placement.Complete, g.complete()
 }
 
 // awaitApplied waits until the state machine has applied an index. It returns false if ctx ends or the replica stops
 // first.
-func (r *replica) reaches(ctx context.Context, index uint64) bool {
+func (r *replica) awaitApplied(ctx context.Context, index uint64) bool {
 	reached := make(chan bool, 1)
 	r.applied.when(index, func(ok bool) { reached <- ok })
 	select {
@@ -192,7 +192,7 @@ func (g *Group) complete() error {
 	if !g.building.Load() {
 		return nil
 	}
-	if err := g.remember(g.Preferred(), mutant.On(mutant.WholeForgotten)); err != nil {
+	if err := g.saveSpec(g.Preferred(), mutant.On(mutant.WholeForgotten)); err != nil {
 		return err
 	}
 	g.building.Store(false)

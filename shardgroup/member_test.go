@@ -16,7 +16,7 @@ import (
 )
 
 // change executes one step at the group's current leader.
-func (c *cluster) change(id placement.GroupID, act placement.Act, n placement.NodeID) {
+func (c *cluster) change(id placement.GroupID, act placement.Action, n placement.NodeID) {
 	c.t.Helper()
 	var last error
 	c.wait(fmt.Sprintf("step %d for %s in %s (%v)", act, n, id, last), func() bool {
@@ -25,7 +25,7 @@ func (c *cluster) change(id placement.GroupID, act placement.Act, n placement.No
 		l := c.leader(id)
 		conf, err := l.Configuration(ctx)
 		if err == nil {
-			err = l.ChangeMembers(ctx, placement.Change{Act: act, Server: placement.Server{Node: n, Incarnation: "1"}}, conf.Index)
+			err = l.ChangeMembers(ctx, placement.Change{Action: act, Server: placement.Server{Node: n, Incarnation: "1"}}, conf.Index)
 		}
 		last = err
 		return err == nil
@@ -177,7 +177,7 @@ func TestGrowAndShrink(t *testing.T) {
 		t.Errorf("%d documents after the first voter is gone", n)
 	}
 	// Members have changed since the leader looked.
-	stale := placement.Change{Act: placement.AddLearner, Server: placement.Server{Node: "n9", Incarnation: "1"}}
+	stale := placement.Change{Action: placement.AddLearner, Server: placement.Server{Node: "n9", Incarnation: "1"}}
 	if err := c.leader(1).ChangeMembers(t.Context(), stale, looked.Index); err == nil {
 		t.Fatal("members change that are not those that were looked at")
 	}
@@ -187,15 +187,15 @@ func TestGrowAndShrink(t *testing.T) {
 	if l.host.cfg.NodeID == "n2" {
 		other = "n3"
 	}
-	c.wait("the silence of n1", func() bool { return !l.follows(transport.ServerID("n1", "1")) })
+	c.wait("the silence of n1", func() bool { return !l.isCaughtUp(transport.ServerID("n1", "1")) })
 	conf, err := l.Configuration(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	err = l.ChangeMembers(ctx, placement.Change{Act: placement.Remove, Server: placement.Server{Node: other, Incarnation: "1"}}, conf.Index)
-	if !errors.Is(err, errStranded) {
+	err = l.ChangeMembers(ctx, placement.Change{Action: placement.Remove, Server: placement.Server{Node: other, Incarnation: "1"}}, conf.Index)
+	if !errors.Is(err, errNoQuorumLeft) {
 		t.Fatalf("a removal that leaves no majority: %v", err)
 	}
 	c.change(1, placement.Remove, "n1")
@@ -217,9 +217,9 @@ func TestRemovalUnderWay(t *testing.T) {
 	behind := func(yes bool, nodes ...placement.NodeID) {
 		for _, n := range nodes {
 			if yes {
-				c.group(n, 1).trans.RefuseEntries(errors.New("not now"))
+				c.group(n, 1).trans.RejectEntries(errors.New("not now"))
 			} else {
-				c.group(n, 1).trans.RefuseEntries(nil)
+				c.group(n, 1).trans.RejectEntries(nil)
 			}
 		}
 	}
@@ -230,17 +230,17 @@ func TestRemovalUnderWay(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()
-		return l.ChangeMembers(ctx, placement.Change{Act: placement.Remove, Server: placement.Server{Node: "n3", Incarnation: "1"}}, conf.Index)
+		return l.ChangeMembers(ctx, placement.Change{Action: placement.Remove, Server: placement.Server{Node: "n3", Incarnation: "1"}}, conf.Index)
 	}
 	behind(true, "n2")
-	for range nearEnough + 10 {
+	for range maxFollowerLag + 10 {
 		c.must(1, write(api.OpPut, "a", raw(t, map[string]any{"v": 1})))
 	}
-	if err := remove(); !errors.Is(err, errStranded) {
+	if err := remove(); !errors.Is(err, errNoQuorumLeft) {
 		t.Fatalf("a removal that a member far behind would have to confirm: %v", err)
 	}
 	behind(false, "n2")
-	c.wait("n2 to catch up", func() bool { return l.follows(transport.ServerID("n2", "1")) })
+	c.wait("n2 to catch up", func() bool { return l.isCaughtUp(transport.ServerID("n2", "1")) })
 	behind(true, "n2", "n3")
 	if err := remove(); !errors.Is(err, ErrTimeout) {
 		t.Fatalf("a removal that nobody confirms: %v", err)

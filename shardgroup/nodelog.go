@@ -41,7 +41,7 @@ func openNodeLog(fs vfs.FS, dir string, o seglog.Options, log hclog.Logger, fata
 	l, err := seglog.Open(fs, dir, o)
 	switch {
 	case errors.Is(err, seglog.ErrForeign), errors.Is(err, seglog.ErrDamaged):
-		return nil, fmt.Errorf("%w: %w (%s)", ErrPart, err, AdvicePart)
+		return nil, fmt.Errorf("%w: %w (%s)", ErrBadStore, err, AdviceBadStore)
 	case errors.Is(err, seglog.ErrNewer):
 		return nil, fmt.Errorf("shardgroup: %w (use the version that wrote it, or a newer one)", err)
 	case err != nil:

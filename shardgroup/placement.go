@@ -101,10 +101,10 @@ func (h *Host) LeavePlacement() error {
 	h.placement, h.starting[0] = nil, true
 	h.byID.Delete(placement.GroupID(0))
 	h.mu.Unlock()
-	defer h.untake(0)
+	defer h.unreserveGroup(0)
 	p.shutdown()
 	h.mu.Lock()
-	h.places = p.store
+	h.placementStore = p.store
 	h.mu.Unlock()
 	return h.setPlaced(PlacedLeft)
 }
@@ -188,8 +188,8 @@ func openPlacement(h *Host, spec GroupSpec, machine PlacementMachine) (*Placemen
 	p.onLost = func() {}
 	p.onStop = func() {}
 	h.mu.Lock()
-	store := h.places
-	h.places = nil
+	store := h.placementStore
+	h.placementStore = nil
 	h.mu.Unlock()
 	if store == nil {
 		var err error
@@ -265,13 +265,13 @@ func (h *Host) checkPlacement(dir string, store PlacementStore, stable raft.Stab
 	if len(list) > 0 {
 		_, r, err := store.Open(list[0].ID) // verifies the whole snapshot
 		if err != nil {
-			return fmt.Errorf("%w: %s is damaged: %w (%s)", ErrPart, filepath.Join(dir, "snapshots", list[0].ID), err, AdvicePart)
+			return fmt.Errorf("%w: %s is damaged: %w (%s)", ErrBadStore, filepath.Join(dir, "snapshots", list[0].ID), err, AdviceBadStore)
 		}
 		_ = r.Close() // only read from
 		covered, term = list[0].Index, list[0].Term
 	}
 	if first > covered+1 {
-		return partError(filepath.Join(dir, "snapshots"), fmt.Sprintf("lacks a snapshot: the log begins at %d, the newest snapshot ends at %d", first, covered))
+		return storeError(filepath.Join(dir, "snapshots"), fmt.Sprintf("lacks a snapshot: the log begins at %d, the newest snapshot ends at %d", first, covered))
 	}
 	if last > 0 {
 		var l raft.Log
@@ -290,7 +290,7 @@ func (h *Host) markPlaced(store PlacementStore, joined bool) error {
 		now = PlacedJoined
 	}
 	was, err := h.Placed()
-	if err != nil || was == now || h.cfg.Life == 0 {
+	if err != nil || was == now || h.cfg.StartCount == 0 {
 		return err
 	}
 	if err := h.stampVotes(store); err != nil {
@@ -312,7 +312,7 @@ func (p *Placement) Propose(ctx context.Context, data []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.host.full.Load() && !changeTakenFull(data) {
+	if p.host.full.Load() && !placementAllowedWhenFull(data) {
 		return nil, &api.Error{Code: api.CodeDiskFull, Message: fmt.Sprintf(
 			"the disk of node %s, which leads the placement group, is full up to its reserve: collections and indexes can be dropped, and nothing else changed (free space, then retry)", p.host.cfg.NodeID)}
 	}
@@ -323,7 +323,7 @@ func (p *Placement) Propose(ctx context.Context, data []byte) (any, error) {
 	done := make(chan outcome, 1)
 	// propose blocks on raft's main loop, which a slow disk may delay.
 	p.host.spawn(func() {
-		if !p.propose(data, term, func(answer any, err error) { done <- outcome{answer, err} }) {
+		if !p.propose(data, term, func(response any, err error) { done <- outcome{response, err} }) {
 			done <- outcome{err: raft.ErrRaftShutdown}
 		}
 	})
@@ -332,7 +332,7 @@ func (p *Placement) Propose(ctx context.Context, data []byte) (any, error) {
 		switch {
 		case o.err != nil:
 			return nil, p.proposalError(o.err)
-		case o.answer == errVoid:
+		case o.answer == errStaleTerm:
 			return nil, p.notLeader()
 		}
 		if r, ok := o.answer.(*placement.Result); ok {
@@ -347,7 +347,7 @@ func (p *Placement) Propose(ctx context.Context, data []byte) (any, error) {
 }
 
 // placementAllowedWhenFull is allowedWhenFull for the placement group's entries.
-func changeTakenFull(data []byte) bool {
+func placementAllowedWhenFull(data []byte) bool {
 	c, err := placement.DecodeCommand(data)
 	return err == nil && (c.DropCollection != nil || c.DropAll != nil || c.FinishDrop != nil || c.DropIndex != nil || c.EndMove != nil || c.MoveDone != nil)
 }
@@ -426,14 +426,14 @@ func (f *placementFSM) Apply(l *raft.Log) any {
 	if h := f.halted.Load(); h != nil {
 		return h
 	}
-	void, err := voidEntry(l)
-	var answer any = l.Term
+	stale, err := isStaleEntry(l)
+	var response any = l.Term
 	if err == nil {
 		switch {
-		case void:
-			answer = errVoid
+		case stale:
+			response = errStaleTerm
 		case len(l.Data) > 0:
-			answer, err = f.machine.Apply(l.Index, l.Data)
+			response, err = f.machine.Apply(l.Index, l.Data)
 		}
 	}
 	if err != nil {
@@ -442,7 +442,7 @@ func (f *placementFSM) Apply(l *raft.Log) any {
 	}
 	f.index = l.Index
 	f.applied.advance(l.Index)
-	return answer
+	return response
 }
 
 // maxPlacementSnapshot bounds what Restore reads, and therefore what Snapshot may write. A replica that cannot take a

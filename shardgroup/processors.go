@@ -12,12 +12,12 @@ import (
 )
 
 // cpuUsage holds the cumulative CPU times of the host and of this process.
-type processors struct {
+type cpuUsage struct {
 	idle, all float64       // of the host, in ticks; 0: not available
 	own       time.Duration // used by this process
 }
 
-func readProcessors() (p processors) {
+func readCPUUsage() (p cpuUsage) {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) == nil {
 		p.own = time.Duration(u.Utime.Nano() + u.Stime.Nano())
@@ -39,7 +39,7 @@ func readProcessors() (p processors) {
 
 // idleFraction returns the idle fraction of CPU time since before. It is that of the host or that of the CPUs which
 // this process may use, whichever is smaller.
-func (p *processors) left(before *processors, since time.Duration) float64 {
+func (p *cpuUsage) idleFraction(before *cpuUsage, since time.Duration) float64 {
 	left := 1 - float64(p.own-before.own)/(float64(since)*float64(runtime.GOMAXPROCS(0)))
 	if all := p.all - before.all; all > 0 {
 		left = min(left, (p.idle-before.idle)/all)

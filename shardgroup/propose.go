@@ -28,7 +28,7 @@ func (g *Group) newProposal(c fsm.Command, now time.Time, done func(fsm.Result, 
 	if err := c.Check(); err != nil {
 		return nil, fmt.Errorf("shardgroup: command cannot be proposed: %w", err)
 	}
-	if err := g.machine.Fits(&c); err != nil {
+	if err := g.machine.CheckLevel(&c); err != nil {
 		return nil, err
 	}
 	work, err := g.machine.IndexWork(&c)
@@ -80,7 +80,7 @@ func (g *Group) Propose(ctx context.Context, c fsm.Command) (fsm.Result, error) 
 
 // proposeInternal replicates one of the group's internal commands. It ignores the queue limits and a nearly full
 // disk, because these commands free space or are tiny.
-func (g *Group) proposeOwn(ctx context.Context, c fsm.Command) (fsm.Result, error) {
+func (g *Group) proposeInternal(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	if _, err := g.term(ctx); err != nil {
 		return fsm.Result{}, err
 	}
@@ -165,16 +165,16 @@ func (g *Group) admit(ctx context.Context, c *fsm.Command) error {
 	if _, err := g.term(ctx); err != nil {
 		return err
 	}
-	if c != nil && takenFull(c) {
+	if c != nil && allowedWhenFull(c) {
 		return nil
 	}
-	return g.shortOfDisk()
+	return g.checkDiskSpace()
 }
 
 // allowedWhenFull reports whether a command is accepted on a full disk. Dropping a collection or an index frees
 // space. Finishing a transaction writes only what was stored at prepare, and reads need its outcome. Until a
 // partition move ends, no group may serve the partition, and its rows may be on the disk twice.
-func takenFull(c *fsm.Command) bool {
+func allowedWhenFull(c *fsm.Command) bool {
 	switch {
 	case c.Txn != nil:
 		return !waitsForLocks(c.Txn)
@@ -185,11 +185,11 @@ func takenFull(c *fsm.Command) bool {
 }
 
 // checkDiskSpace returns an error if the leader, or too many members for a quorum, lack disk space.
-func (g *Group) shortOfDisk() error {
+func (g *Group) checkDiskSpace() error {
 	if g.host.full.Load() {
 		return &DiskFullError{Group: g.id, Nodes: []placement.NodeID{g.host.cfg.NodeID}}
 	}
-	if short := g.short.Load(); short != nil {
+	if short := g.quorumFull.Load(); short != nil {
 		return short
 	}
 	return nil
@@ -219,12 +219,12 @@ func (g *Group) await(ctx context.Context, done <-chan struct{}) error {
 }
 
 // drain waits until the entries that a reader must see have been applied. A nil channel means that they already are.
-func (g *Group) drain(ctx context.Context, landed <-chan error) error {
-	if landed == nil {
+func (g *Group) drain(ctx context.Context, drained <-chan error) error {
+	if drained == nil {
 		return nil
 	}
 	select {
-	case err := <-landed:
+	case err := <-drained:
 		return err
 	case <-ctx.Done():
 		return ErrTimeout
@@ -236,15 +236,15 @@ func (g *Group) drain(ctx context.Context, landed <-chan error) error {
 // ProposeDeferred proposes a command that no client waits for, such as a coordinator's cleanup after it has
 // responded. The command is added to the group's next entry (leader.Scheduler.Defer). done is called once and must
 // not block. ProposeDeferred returns false, and does not call done, if the group cannot accept the command now.
-func (g *Group) StartLater(c fsm.Command, done func(fsm.Result, error)) bool {
-	p, ok := g.starting(c, done)
+func (g *Group) ProposeDeferred(c fsm.Command, done func(fsm.Result, error)) bool {
+	p, ok := g.tryNewProposal(c, done)
 	if !ok {
 		return false
 	}
 	taken, err := false, error(nil)
 	g.writer.step(func(s *leader.Scheduler) {
 		if taken = s.Defer(p); !taken {
-			err = g.writer.refusalLocked()
+			err = g.writer.rejectionLocked()
 		}
 	})
 	if !taken {
@@ -255,6 +255,6 @@ func (g *Group) StartLater(c fsm.Command, done func(fsm.Result, error)) bool {
 
 // beginWait and endWait bracket a wait for locks in this group. Meanwhile no command is deferred, because it might
 // release the locks.
-func (g *Group) beginWait() { g.writer.step(func(s *leader.Scheduler) { s.Urge(1) }) }
+func (g *Group) beginWait() { g.writer.step(func(s *leader.Scheduler) { s.AddLockWaiters(1) }) }
 
-func (g *Group) endWait() { g.writer.step(func(s *leader.Scheduler) { s.Urge(-1) }) }
+func (g *Group) endWait() { g.writer.step(func(s *leader.Scheduler) { s.AddLockWaiters(-1) }) }

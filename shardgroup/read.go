@@ -44,7 +44,7 @@ func (g *Group) BeginSnapshot(at hlc.Timestamp, f fsm.Footprint) func(context.Co
 //
 // Invariant: applied is read before step 2. The snapshot rejects partitions that arrived after that index, because
 // step 2 may have missed their intents.
-type pending struct {
+type pendingRead struct {
 	g  *Group
 	at hlc.Timestamp
 	of fsm.Footprint
@@ -54,13 +54,13 @@ type pending struct {
 	ready        bool          // step 1 is complete, or has failed with err
 	err          error
 	confirmation *confirmation // nil for a read at a timestamp
-	landed       <-chan error  // see drain; nil: the timestamp is not closed yet
+	drained      <-chan error  // see drain; nil: the timestamp is not closed yet
 }
 
 // begin does as much of step 1 as it can without blocking. A read of documents at a timestamp skips the entries in
 // flight that do not touch them, which is usually all.
-func (g *Group) begin(at hlc.Timestamp, f fsm.Footprint) *pending {
-	p := &pending{g: g, at: at, of: f}
+func (g *Group) begin(at hlc.Timestamp, f fsm.Footprint) *pendingRead {
+	p := &pendingRead{g: g, at: at, of: f}
 	if len(f.Ranges) == 0 {
 		p.keys = f.Documents
 	}
@@ -69,29 +69,29 @@ func (g *Group) begin(at hlc.Timestamp, f fsm.Footprint) *pending {
 	case at == 0:
 		p.confirmation = g.joinConfirmation(nil)
 	case g.machine.Ceiling() < at:
-		g.promise.start(at)
+		g.ceiling.start(at)
 	default:
-		g.promise.used(at)
+		g.ceiling.used(at)
 		if len(g.machine.IntentsOn(p.keys)) > 0 {
 			// The entry that resolves the intents is usually in flight. Waiting for all entries is cheaper than
 			// querying the coordinator partition.
 			p.keys = nil
 		}
-		p.landed, p.err = g.writer.promise(at, p.keys)
-		p.ready = p.landed == nil
+		p.drained, p.err = g.writer.closeTimestamp(at, p.keys)
+		p.ready = p.drained == nil
 	}
 	return p
 }
 
 // wait blocks until the state machine may be read and every intent that the read must see is resolved.
-func (p *pending) wait(ctx context.Context) (err error) {
+func (p *pendingRead) wait(ctx context.Context) (err error) {
 	switch {
 	case p.ready:
 		err = p.err
 	case p.confirmation != nil:
 		err = p.g.awaitConfirmation(ctx, p.confirmation)
-	case p.landed != nil:
-		err = p.g.drain(ctx, p.landed)
+	case p.drained != nil:
+		err = p.g.drain(ctx, p.drained)
 	case p.at != 0:
 		err = p.g.readAt(ctx, p.at, p.keys)
 	default:
@@ -104,11 +104,11 @@ func (p *pending) wait(ctx context.Context) (err error) {
 	return p.g.resolveIntents(ctx, &p.of, p.at)
 }
 
-func (p *pending) snapshot(ctx context.Context) (fsm.Snapshot, error) {
+func (p *pendingRead) snapshot(ctx context.Context) (fsm.Snapshot, error) {
 	if err := p.wait(ctx); err != nil {
 		return nil, err
 	}
-	return p.g.machine.ReadResolved(p.applied, p.at, p.g.host.paced(p.of)), nil
+	return p.g.machine.ReadResolved(p.applied, p.at, p.g.host.throttled(p.of)), nil
 }
 
 // readAt closes ts, and waits until the state machine has applied all writes to keys at or below it. Nil keys means
@@ -118,24 +118,24 @@ func (g *Group) readAt(ctx context.Context, ts hlc.Timestamp, keys []fsm.ReadKey
 		return err
 	}
 	if g.machine.Ceiling() < ts {
-		if err := g.promise.raise(ctx, ts); err != nil {
+		if err := g.ceiling.raise(ctx, ts); err != nil {
 			return err
 		}
 	} else {
-		g.promise.used(ts)
+		g.ceiling.used(ts)
 	}
-	landed, err := g.writer.promise(ts, keys)
+	drained, err := g.writer.closeTimestamp(ts, keys)
 	if err != nil {
 		return err
 	}
-	return g.drain(ctx, landed)
+	return g.drain(ctx, drained)
 }
 
 // ReadClock confirms leadership, and returns the group clock and the undecided transactions that write to these
 // collections (nil means all). It is like Fence, but blocks no writes.
-func (g *Group) Look(ctx context.Context, collections []placement.CollectionID) (txn.Fenced, error) {
+func (g *Group) ReadClock(ctx context.Context, collections []placement.CollectionID) (txn.FenceResponse, error) {
 	if err := g.ReadIndex(ctx); err != nil {
-		return txn.Fenced{}, err
+		return txn.FenceResponse{}, err
 	}
 	state := g.undecided(collections)
 	state.Floor = g.writer.floor()
@@ -168,10 +168,10 @@ func (g *Group) Verify(ctx context.Context, parts []fsm.PartitionPart, epoch pla
 	if err := p.wait(ctx); err != nil {
 		return nil, err
 	}
-	for _, s := range fsm.Searches(parts) {
-		holders, err := g.machine.Touching(s)
+	for _, s := range fsm.IndexReadSets(parts) {
+		holders, err := g.machine.ConflictingIntents(s)
 		if err == nil {
-			err = g.settleHolders(ctx, holders, 0)
+			err = g.resolveHolders(ctx, holders, 0)
 		}
 		if err != nil {
 			return nil, err
@@ -180,23 +180,23 @@ func (g *Group) Verify(ctx context.Context, parts []fsm.PartitionPart, epoch pla
 	no, err := g.machine.Verify(parts, epoch)
 	for i := range parts {
 		if err == nil {
-			err = g.machine.Here(p.applied, parts[i].Partition)
+			err = g.machine.CheckOwnedSince(p.applied, parts[i].Partition)
 		}
 	}
 	if err == nil && groupWide {
-		err = g.machine.NoneCame(p.applied)
+		err = g.machine.CheckNoArrivals(p.applied)
 	}
 	return no, err
 }
 
 // Decision returns the status of a transaction whose coordinator partition is in this group. If the transaction is
 // staged, it first waits briefly for the confirmation.
-func (g *Group) Decision(ctx context.Context, home placement.PartitionID, epoch placement.Epoch, id txn.ID) (txn.Answer, error) {
-	g.awaitConfirm(ctx, home, id)
+func (g *Group) Decision(ctx context.Context, coordinator placement.PartitionID, epoch placement.Epoch, id txn.ID) (txn.Response, error) {
+	g.awaitConfirm(ctx, coordinator, id)
 	if err := g.ReadIndex(ctx); err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
-	return g.machine.Decision(home, epoch, id)
+	return g.machine.Decision(coordinator, epoch, id)
 }
 
 // resolveIntents waits until a read of a footprint can ignore intents. The read is at timestamp at, or of the newest
@@ -210,11 +210,11 @@ func (g *Group) resolveIntents(ctx context.Context, f *fsm.Footprint, at hlc.Tim
 	if at != 0 {
 		holders = slices.DeleteFunc(holders, func(h fsm.Holder) bool { return h.At > at })
 	}
-	return g.settleHolders(ctx, holders, at)
+	return g.resolveHolders(ctx, holders, at)
 }
 
 // resolveHolders is resolveIntents for the given transactions.
-func (g *Group) settleHolders(ctx context.Context, holders []fsm.Holder, at hlc.Timestamp) error {
+func (g *Group) resolveHolders(ctx context.Context, holders []fsm.Holder, at hlc.Timestamp) error {
 	if len(holders) == 0 {
 		return nil
 	}
@@ -244,19 +244,19 @@ func (g *Group) settleHolders(ctx context.Context, holders []fsm.Holder, at hlc.
 }
 
 func (g *Group) resolveIntent(ctx context.Context, r Resolver, h *fsm.Holder, at hlc.Timestamp) error {
-	var a txn.Answer
+	var a txn.Response
 	var err error
 	overdue := h.Deadline <= g.host.cfg.Clock.Now()
 	switch {
 	case overdue:
-		a, err = r.Step(ctx, &fsm.Txn{ID: h.ID, Partition: h.Home, Settle: &fsm.Settle{Abort: true}})
+		a, err = r.Step(ctx, &fsm.Txn{ID: h.ID, Partition: h.CoordinatorPartition, Push: &fsm.PushTxn{Abort: true}})
 	case at != 0:
-		a, err = r.Step(ctx, &fsm.Txn{ID: h.ID, Partition: h.Home, Settle: &fsm.Settle{Raise: at}})
+		a, err = r.Step(ctx, &fsm.Txn{ID: h.ID, Partition: h.CoordinatorPartition, Push: &fsm.PushTxn{Raise: at}})
 	default:
-		a, err = r.Decision(ctx, h.Home, h.ID)
+		a, err = r.Decision(ctx, h.CoordinatorPartition, h.ID)
 	}
 	if err == nil {
-		a, err = Inquire(ctx, r, h.ID, h.Home, overdue, at, a)
+		a, err = RecoverStatus(ctx, r, h.ID, h.CoordinatorPartition, overdue, at, a)
 	}
 	if err != nil || !a.Decided() {
 		return err
@@ -267,14 +267,14 @@ func (g *Group) resolveIntent(ctx context.Context, r Resolver, h *fsm.Holder, at
 	if a.State != txn.Committed || at != 0 && a.At > at {
 		return nil // invisible to this read; it is resolved later
 	}
-	if !g.holds(h) {
+	if !g.isPrepared(h) {
 		return nil // usually the coordinator's own Resolve has arrived already
 	}
-	if h.Partition == h.Home {
+	if h.Partition == h.CoordinatorPartition {
 		return g.notLeader() // another leader has confirmed it, but it is still staged here
 	}
 	_, err = r.Step(ctx, fsm.MessageTxn(h.ID, a.Resolve(h.Partition, h.At)))
-	if err == nil && g.holds(h) && !mutant.On(mutant.ResolvedElsewhere) {
+	if err == nil && g.isPrepared(h) && !mutant.On(mutant.ResolvedElsewhere) {
 		// Another leader resolved it, and its writes are not readable here yet.
 		return g.notLeader()
 	}
@@ -282,15 +282,15 @@ func (g *Group) resolveIntent(ctx context.Context, r Resolver, h *fsm.Holder, at
 }
 
 // isPrepared reports whether a transaction is still prepared and unresolved here.
-func (g *Group) holds(h *fsm.Holder) bool { return g.machine.Prepared(h.Partition, h.ID) }
+func (g *Group) isPrepared(h *fsm.Holder) bool { return g.machine.Prepared(h.Partition, h.ID) }
 
 // The lead is how far a new ceiling is ahead of the clock, so that one entry covers the reads of that period. A new
 // leader's timestamps start above the ceiling, so it waits until its clock gets there. The lead is no longer than an
 // election takes, so a failover rarely waits.
 const (
 	ceilingLead  = 500 * time.Millisecond // at most, round trips excluded
-	longestLead  = 2 * time.Second        // round trips included; a successor may measure shorter ones
-	leastLead    = 100 * time.Millisecond // when the clock is already ahead
+	maxLead      = 2 * time.Second        // round trips included; a successor may measure shorter ones
+	minLead      = 100 * time.Millisecond // when the clock is already ahead
 	handoverLead = 20 * time.Millisecond  // during a leadership transfer
 )
 
@@ -306,29 +306,29 @@ const (
 //
 // Invariant: a timestamp is closed in this way only if the applied ceiling is at or above it. A new leader starts
 // with its floor at or above the ceiling, so it honors the closed timestamps of its predecessors.
-type promises struct {
+type ceilingRaiser struct {
 	g         *Group
 	handovers atomic.Int32 // leadership transfers in progress
 
 	mu      sync.Mutex
-	raising *raise // guarded by mu; the proposal in flight, or nil
+	raising *ceilingRaise // guarded by mu; the proposal in flight, or nil
 }
 
 // ceilingRaise is one proposal to raise the ceiling, shared by all readers that wait for it.
-type raise struct {
+type ceilingRaise struct {
 	to   hlc.Timestamp
 	done chan struct{}
 	err  error // valid after done
 }
 
-func (p *promises) reset() {
+func (p *ceilingRaiser) reset() {
 	p.mu.Lock()
 	p.raising = nil
 	p.mu.Unlock()
 }
 
 // raise returns when the ceiling is at or above ts.
-func (p *promises) raise(ctx context.Context, ts hlc.Timestamp) error {
+func (p *ceilingRaiser) raise(ctx context.Context, ts hlc.Timestamp) error {
 	for p.g.machine.Ceiling() < ts {
 		r := p.start(ts)
 		select {
@@ -346,29 +346,29 @@ func (p *promises) raise(ctx context.Context, ts hlc.Timestamp) error {
 }
 
 // used raises the ceiling in the background if a read at ts is close to it.
-func (p *promises) used(ts hlc.Timestamp) {
+func (p *ceilingRaiser) used(ts hlc.Timestamp) {
 	if ts.Add(p.lead()/2) > p.g.machine.Ceiling() && ts <= p.g.host.cfg.Clock.Now() {
 		p.start(ts)
 	}
 }
 
-func (p *promises) lead() time.Duration {
+func (p *ceilingRaiser) lead() time.Duration {
 	if p.handovers.Load() > 0 {
 		return handoverLead
 	}
-	return max(p.fullLead()-p.g.host.cfg.Clock.Ahead(), leastLead)
+	return max(p.fullLead()-p.g.host.cfg.Clock.Ahead(), minLead)
 }
 
 // fullLead allows for the round trips of an election: the pre-vote, the vote and the first entry.
-func (p *promises) fullLead() time.Duration {
+func (p *ceilingRaiser) fullLead() time.Duration {
 	cfg := &p.g.host.cfg
 	lead := cfg.RoundTrip.Extend(min(cfg.Timing.Heartbeat, ceilingLead), 3)
-	return min(max(lead, leastLead), longestLead)
+	return min(max(lead, minLead), maxLead)
 }
 
 // awaitCeiling returns when the clock has reached the ceiling, including a raise in flight. It does not wait
 // for a ceiling beyond the longest lead, which comes from a wrong clock.
-func (p *promises) awaitCeiling(ctx context.Context) {
+func (p *ceilingRaiser) awaitCeiling(ctx context.Context) {
 	ceiling := p.g.machine.Ceiling()
 	p.mu.Lock()
 	if p.raising != nil {
@@ -376,7 +376,7 @@ func (p *promises) awaitCeiling(ctx context.Context) {
 	}
 	p.mu.Unlock()
 	wait := ceiling.Time().Sub(p.g.host.cfg.Clock.Now().Time())
-	if wait <= 0 || wait > longestLead+leastLead || mutant.On(mutant.CeilingAhead) {
+	if wait <= 0 || wait > maxLead+minLead || mutant.On(mutant.CeilingAhead) {
 		return
 	}
 	timer := time.NewTimer(wait)
@@ -391,25 +391,25 @@ func (p *promises) awaitCeiling(ctx context.Context) {
 // TransferLeadership transfers leadership to another member. The leader first keeps serving until its clock has
 // passed the ceiling, so that the successor need not keep clients waiting.
 func (g *Group) TransferLeadership(ctx context.Context, to placement.NodeID) error {
-	g.promise.handovers.Add(1)
-	defer g.promise.handovers.Add(-1)
+	g.ceiling.handovers.Add(1)
+	defer g.ceiling.handovers.Add(-1)
 	if g.IsLeader() {
-		g.promise.awaitCeiling(ctx)
+		g.ceiling.awaitCeiling(ctx)
 	}
 	return g.replica.TransferLeadership(ctx, to)
 }
 
 // start proposes a higher ceiling, or returns the proposal that is already in flight.
-func (p *promises) start(ts hlc.Timestamp) *raise {
+func (p *ceilingRaiser) start(ts hlc.Timestamp) *ceilingRaise {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.raising != nil {
 		return p.raising
 	}
-	r := &raise{to: max(ts, p.g.host.cfg.Clock.Now()).Add(p.lead()), done: make(chan struct{})}
+	r := &ceilingRaise{to: max(ts, p.g.host.cfg.Clock.Now()).Add(p.lead()), done: make(chan struct{})}
 	p.raising = r
 	p.g.host.spawn(func() {
-		_, r.err = p.g.proposeOwn(p.g.host.ctx, fsm.Command{Ceiling: &fsm.Ceiling{To: r.to}})
+		_, r.err = p.g.proposeInternal(p.g.host.ctx, fsm.Command{Ceiling: &fsm.Ceiling{To: r.to}})
 		p.mu.Lock()
 		if p.raising == r {
 			p.raising = nil

@@ -130,13 +130,13 @@ type phase byte
 const (
 	// phaseComplete: the replica has applied everything that was committed at some time after its generation began.
 	// It grants votes only in this phase.
-	phaseWhole phase = 0
+	phaseComplete phase = 0
 	// phaseBuilding: the replica may lack entries that its predecessor on this node had.
 	phaseBuilding phase = 1
 	// phaseClearing: the predecessor's rows and entries are being removed.
 	phaseClearing phase = 2
 	// phaseRemoving: like phaseClearing, but no new replica follows.
-	phaseGoing phase = 3
+	phaseRemoving phase = 3
 )
 
 var (
@@ -152,7 +152,7 @@ var (
 // str8 is a length byte and that many bytes.
 func encodeGroup(r GroupSpec) []byte {
 	b := []byte{recordVersion}
-	if r.Generation != 0 || r.phase != phaseWhole {
+	if r.Generation != 0 || r.phase != phaseComplete {
 		b[0] = builtVersion
 	}
 	b = appendStr8(b, string(r.Preferred))
@@ -185,7 +185,7 @@ func decodeGroup(id placement.GroupID, b []byte) (GroupSpec, error) {
 	}
 	if version >= builtVersion {
 		s.Generation, s.phase = r.u64(), phase(r.u8())
-		if s.phase > phaseGoing {
+		if s.phase > phaseRemoving {
 			r.fail(errRecordDamaged)
 		}
 	}

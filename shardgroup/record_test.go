@@ -153,6 +153,6 @@ func FuzzRecords(f *testing.F) {
 		_, _ = decodeMarker(b) // must not panic
 		_, _ = decodePending(b)
 		_, _, _ = decodePlacementSnapshot(b)
-		_, _ = voidEntry(&raft.Log{Data: []byte{1}, Extensions: b})
+		_, _ = isStaleEntry(&raft.Log{Data: []byte{1}, Extensions: b})
 	})
 }

@@ -20,22 +20,22 @@ type lostHome struct {
 	asked atomic.Int64 // partition 5
 }
 
-func (h *lostHome) Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error) {
+func (h *lostHome) Step(ctx context.Context, x *fsm.Txn) (txn.Response, error) {
 	switch {
 	case x.Resolve != nil:
 		x.Epoch = 1
 		_, err := h.l.Propose(ctx, fsm.Command{Txn: x})
-		return txn.Answer{State: txn.Done}, err
+		return txn.Response{State: txn.Done}, err
 	case x.Partition == 6:
-		return txn.Answer{State: txn.Aborted}, nil
+		return txn.Response{State: txn.Aborted}, nil
 	}
 	h.asked.Add(1)
 	<-ctx.Done()
-	return txn.Answer{}, ctx.Err()
+	return txn.Response{}, ctx.Err()
 }
 
-func (h *lostHome) Decision(context.Context, placement.PartitionID, txn.ID) (txn.Answer, error) {
-	return txn.Answer{}, ErrTimeout
+func (h *lostHome) Decision(context.Context, placement.PartitionID, txn.ID) (txn.Response, error) {
+	return txn.Response{}, ErrTimeout
 }
 
 // Many transactions with an unreachable coordinator partition do not keep the leader from recovering another one.
@@ -47,14 +47,14 @@ func TestRecoveryBesideLostHome(t *testing.T) {
 	leave := func(at placement.PartitionID, doc string) {
 		now := hlc.NewClock(nil).Now()
 		x := &fsm.Txn{ID: txn.ID(newRequest(now)), Epoch: 1, Prepare: &fsm.Prepare{
-			Home: at, Deadline: now, Born: now,
+			CoordinatorPartition: at, Deadline: now, FirstAttempt: now,
 			Part: txn.Part{Writes: []txn.Write{{Collection: 1, ID: doc, Ops: []txn.Op{{Op: api.OpPut, Body: raw(t, map[string]any{"n": 1})}}}}},
 		}}
 		if res, err := l.Propose(ctxFor(t, 30*time.Second), fsm.Command{Txn: x}); err != nil || res.Txn == nil || res.Txn.State != txn.Prepared {
 			t.Fatalf("prepare: %+v %v", res, err)
 		}
 	}
-	const lost = 3 * settleAtOnce
+	const lost = 3 * maxRecoveries
 	for i := range lost {
 		leave(5, fmt.Sprint("lost-", i))
 	}
@@ -62,7 +62,7 @@ func TestRecoveryBesideLostHome(t *testing.T) {
 	leave(6, "free")
 	before := home.asked.Load()
 	c.wait("the other one to be settled", func() bool { return l.machine.LocksHeld() == lost })
-	if n := home.asked.Load() - before; n > 2*settleAtOnce {
+	if n := home.asked.Load() - before; n > 2*maxRecoveries {
 		t.Errorf("it had to wait for %d others", n)
 	}
 }

@@ -39,11 +39,11 @@ func (g *Group) Replay(engine *mvcc.Engine) (*fsm.Machine, error) {
 		}
 		e := fsm.Entry{Index: l.Index, Term: l.Term}
 		if l.Type == raft.LogCommand {
-			void, err := voidEntry(&l)
+			stale, err := isStaleEntry(&l)
 			if err != nil {
 				return nil, err
 			}
-			if !void {
+			if !stale {
 				e.Data = l.Data
 			}
 		}

@@ -56,8 +56,8 @@ type replica struct {
 
 	ready   atomic.Uint64 // term; see the invariant
 	halted  atomic.Pointer[HaltError]
-	applied watermark                  // index of the last entry that the state machine has processed
-	members atomic.Pointer[configured] // the last configuration applied; never nil
+	applied watermark                     // index of the last entry that the state machine has processed
+	members atomic.Pointer[appliedConfig] // the last configuration applied; never nil
 
 	// onReady is called just before this node starts to serve as leader, and onLost when it stops leading. One
 	// goroutine makes both calls.
@@ -66,8 +66,8 @@ type replica struct {
 	// onStop is called at the start of shutdown, to stop the owner's goroutines.
 	onStop func()
 
-	flights chan flight // in proposal order; consumed by collect
-	flying  atomic.Int64
+	futures  chan inflightEntry // in proposal order; consumed by collect
+	inflight atomic.Int64
 
 	mu        sync.Mutex
 	leader    placement.NodeID         // guarded by mu; as last reported
@@ -81,14 +81,14 @@ type replica struct {
 
 	reloadMu sync.Mutex // held while raft's settings are changed
 
-	favour atomic.Uint32 // the voter that confirmations query first, modulo their number
+	firstVoter atomic.Uint32 // the voter that confirmations query first, modulo their number
 }
 
 // inflightEntry is an entry that raft has accepted and whose outcome is not known yet.
-type flight struct {
+type inflightEntry struct {
 	future raft.ApplyFuture
 	// done is called once, with the state machine's response or raft's error.
-	done func(answer any, err error)
+	done func(response any, err error)
 }
 
 func (r *replica) init(h *Host, spec GroupSpec) (err error) {
@@ -100,8 +100,8 @@ func (r *replica) init(h *Host, spec GroupSpec) (err error) {
 	r.down = make(chan struct{})
 	r.readyCond = make(chan struct{})
 	r.offers = map[raft.ServerID]uint64{}
-	r.members.Store(&configured{})
-	r.flights = make(chan flight, 64)
+	r.members.Store(&appliedConfig{})
+	r.futures = make(chan inflightEntry, 64)
 	r.self, err = spec.self(h.cfg.NodeID, h.cfg.Incarnation)
 	return err
 }
@@ -218,8 +218,8 @@ func (r *replica) firstEntry() uint64 {
 	}
 	applied := make(chan outcome, 1)
 	for {
-		if !r.propose(nil, 0, func(answer any, err error) {
-			term, _ := answer.(uint64)
+		if !r.propose(nil, 0, func(response any, err error) {
+			term, _ := response.(uint64)
 			applied <- outcome{term, err}
 		}) {
 			return 0
@@ -243,13 +243,13 @@ func (r *replica) firstEntry() uint64 {
 // awaitTime waits for the agreed time. The wait is bounded, because the agreed time needs a majority of all nodes,
 // and a group can work without one. It returns false if the replica is stopping.
 func (r *replica) awaitTime() bool {
-	if r.host.cfg.Settled == nil {
+	if r.host.cfg.ClockSettled == nil {
 		return true
 	}
 	limit := time.NewTimer(time.Second)
 	defer limit.Stop()
 	select {
-	case <-r.host.cfg.Settled:
+	case <-r.host.cfg.ClockSettled:
 	case <-limit.C:
 	case <-r.stop:
 		return false
@@ -371,7 +371,7 @@ func (r *replica) propose(data []byte, term uint64, done func(any, error)) bool 
 	}
 	l := raft.Log{Data: data}
 	if len(data) > 0 {
-		l.Extensions = leader.Stamp(term)
+		l.Extensions = leader.EncodeTerm(term)
 	}
 	return r.await(r.raft.ApplyLog(l, 0), done)
 }
@@ -379,30 +379,30 @@ func (r *replica) propose(data []byte, term uint64, done func(any, error)) bool 
 // await makes collect call done with the outcome of an entry. It returns false, and done is not called, if the
 // replica has stopped.
 func (r *replica) await(entry raft.ApplyFuture, done func(any, error)) bool {
-	r.flying.Add(1)
+	r.inflight.Add(1)
 	select {
-	case r.flights <- flight{future: entry, done: done}:
+	case r.futures <- inflightEntry{future: entry, done: done}:
 		return true
 	case <-r.down:
-		r.flying.Add(-1)
+		r.inflight.Add(-1)
 		return false
 	}
 }
 
 // errStaleTerm is the response to an entry that every replica drops; see propose.
-var errVoid = errors.New("shardgroup: proposed in another term")
+var errStaleTerm = errors.New("shardgroup: proposed in another term")
 
 // isStaleEntry reports whether an entry must be dropped because it was proposed in another term. It fails if the
 // entry's term cannot be decoded.
-func voidEntry(l *raft.Log) (bool, error) {
+func isStaleEntry(l *raft.Log) (bool, error) {
 	if len(l.Data) == 0 {
 		return false, nil
 	}
-	void, err := leader.Void(l.Extensions, l.Term)
+	stale, err := leader.IsStale(l.Extensions, l.Term)
 	if err != nil {
 		return false, fmt.Errorf("entry %d: %w", l.Index, err)
 	}
-	return void, nil
+	return stale, nil
 }
 
 // collect waits for the futures in proposal order and calls their callbacks.
@@ -411,20 +411,20 @@ func voidEntry(l *raft.Log) (bool, error) {
 func (r *replica) collect() {
 	for {
 		select {
-		case f := <-r.flights:
+		case f := <-r.futures:
 			err := f.future.Error()
-			var answer any
+			var response any
 			if err == nil {
-				answer = f.future.Response()
+				response = f.future.Response()
 			}
-			r.flying.Add(-1)
-			f.done(answer, err)
+			r.inflight.Add(-1)
+			f.done(response, err)
 		case <-r.down:
 			// Nothing more is proposed. Fail the remaining entries.
 			for {
 				select {
-				case f := <-r.flights:
-					r.flying.Add(-1)
+				case f := <-r.futures:
+					r.inflight.Add(-1)
 					f.done(nil, raft.ErrRaftShutdown)
 				default:
 					return
@@ -473,12 +473,12 @@ func (r *replica) TransferLeadership(ctx context.Context, to placement.NodeID) e
 		return fmt.Errorf("shardgroup: %s was offered %s before and has hardly answered since (is it up? if so, try again in a few seconds)", to, r.id)
 	}
 	// Raft allows one election timeout for the entries in flight, the final entries and the transfer request.
-	patience := r.host.cfg.RoundTrip.Extend(r.host.cfg.Timing.Heartbeat, 4)
-	r.reload(func(rc *raft.ReloadableConfig) { rc.ElectionTimeout = max(rc.HeartbeatTimeout, patience) })
+	timeout := r.host.cfg.RoundTrip.Extend(r.host.cfg.Timing.Heartbeat, 4)
+	r.reload(func(rc *raft.ReloadableConfig) { rc.ElectionTimeout = max(rc.HeartbeatTimeout, timeout) })
 	_ = r.raft.LeadershipTransferToServer(s.ID, s.Address)
 	// The future may never complete if raft stops meanwhile, so watch leadership instead. Raft itself gives up after
 	// an election timeout.
-	limit := time.NewTimer(2*patience + 100*time.Millisecond)
+	limit := time.NewTimer(2*timeout + 100*time.Millisecond)
 	defer limit.Stop()
 	for {
 		r.mu.Lock()
@@ -502,7 +502,7 @@ func (r *replica) TransferLeadership(ctx context.Context, to placement.NodeID) e
 
 // mayQuiesce reports whether replication may quiesce while the group is idle. After a transfer attempt it stays
 // active for the rest of the term, because the next attempt requires completed appends.
-func (r *replica) mayRest() bool {
+func (r *replica) mayQuiesce() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.offers) == 0
@@ -511,7 +511,7 @@ func (r *replica) mayRest() bool {
 // mayLead reports whether a member is a voter and is caught up.
 func (r *replica) mayLead(n placement.NodeID) bool {
 	s, err := r.member(n)
-	return err == nil && s.Suffrage == raft.Voter && r.follows(s.ID)
+	return err == nil && s.Suffrage == raft.Voter && r.isCaughtUp(s.ID)
 }
 
 // bestFollower returns the follower with the longest log among those that may lead, or "" if there is none.
@@ -574,12 +574,12 @@ func (r *replica) shutdown() {
 		r.closeConfirmations()
 		r.onStop()
 		// Let the entries in flight complete while raft still runs.
-		landed := func() bool { return r.flying.Load() == 0 }
-		await(500*time.Millisecond, landed)
+		drained := func() bool { return r.inflight.Load() == 0 }
+		await(500*time.Millisecond, drained)
 		r.trans.Shut()
 		// No further entry can commit now. Committed entries may still be in raft's apply queue, and a shutdown would
 		// lose their futures.
-		await(time.Second, func() bool { return landed() || r.applied.load() >= r.raft.AppliedIndex() })
+		await(time.Second, func() bool { return drained() || r.applied.load() >= r.raft.AppliedIndex() })
 		_ = r.raft.Shutdown().Error() // joins raft; it has no error
 		_ = r.trans.Close()           // never fails
 		r.applied.close()
@@ -609,9 +609,9 @@ type watermark struct {
 	v atomic.Uint64
 	n atomic.Int32 // len(wait), to be read without mu
 
-	mu   sync.Mutex
-	wait []waitFor // guarded by mu; few
-	over bool      // guarded by mu; the index no longer advances
+	mu     sync.Mutex
+	wait   []waitFor // guarded by mu; few
+	closed bool      // guarded by mu; the index no longer advances
 }
 
 type waitFor struct {
@@ -656,7 +656,7 @@ func (w *watermark) when(index uint64, then func(reached bool)) {
 	defer w.mu.Unlock()
 	w.n.Add(1)
 	// advance stores v before it loads n. So either advance sees this waiter, or this check sees the new value.
-	if reached := w.v.Load() >= index; reached || w.over {
+	if reached := w.v.Load() >= index; reached || w.closed {
 		w.n.Add(-1)
 		then(reached)
 		return
@@ -668,7 +668,7 @@ func (w *watermark) when(index uint64, then func(reached bool)) {
 func (w *watermark) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.over = true
+	w.closed = true
 	for _, f := range w.wait {
 		f.then(false)
 	}

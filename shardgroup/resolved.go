@@ -34,10 +34,10 @@ func (g *Group) ResolvedNow(ctx context.Context) (Resolved, error) {
 }
 
 // resolvedTracker holds the resolved timestamps that this replica has received from the leader.
-type resolvedHere struct {
-	mu     sync.Mutex
-	known  Resolved // its index is applied here; guarded by mu
-	coming Resolved // its index may not be applied yet; guarded by mu
+type resolvedTracker struct {
+	mu      sync.Mutex
+	known   Resolved // its index is applied here; guarded by mu
+	pending Resolved // its index may not be applied yet; guarded by mu
 }
 
 // Resolved returns the highest timestamp that LocalSnapshot can serve.
@@ -45,8 +45,8 @@ func (g *Group) Resolved() hlc.Timestamp {
 	r := &g.resolved
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.coming.Time > r.known.Time && (g.applied.load() >= r.coming.Index || mutant.On(mutant.ResolvedAhead)) {
-		r.known = r.coming
+	if r.pending.Time > r.known.Time && (g.applied.load() >= r.pending.Index || mutant.On(mutant.ResolvedAhead)) {
+		r.known = r.pending
 	}
 	return r.known.Time
 }
@@ -57,21 +57,21 @@ func (g *Group) NoteResolved(said Resolved) {
 	r := &g.resolved
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.coming.Time <= r.known.Time { // otherwise a lagging replica would never reach the pending index
-		r.coming = said
+	if r.pending.Time <= r.known.Time { // otherwise a lagging replica would never reach the pending index
+		r.pending = said
 	}
 }
 
 // LocalSnapshot reads this replica at a timestamp without contacting the leader. It returns false if the replica may
 // lack a write at or below that timestamp.
-func (g *Group) SnapshotHere(at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, bool) {
+func (g *Group) LocalSnapshot(at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, bool) {
 	if at == 0 || at > g.Resolved() || g.check() != nil {
 		return nil, false
 	}
 	applied := g.machine.Applied()
 	// A partition that arrived after the leader computed the timestamp may have brought older prepared transactions.
-	if !g.machine.Settled(at, &f) && !mutant.On(mutant.ComesResolved) {
+	if !g.machine.IsResolved(at, &f) && !mutant.On(mutant.ComesResolved) {
 		return nil, false
 	}
-	return g.machine.ReadResolved(applied, at, g.host.paced(f)), true
+	return g.machine.ReadResolved(applied, at, g.host.throttled(f)), true
 }

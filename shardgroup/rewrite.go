@@ -95,7 +95,7 @@ func (h *Host) Rewrite(ctx context.Context, b Barrier) error {
 		return err
 	}
 	// The steps that can fail for a transient reason come first, because they are cheap to repeat.
-	if err := h.cutLogs(b); err != nil {
+	if err := h.truncateLogs(b); err != nil {
 		return err
 	}
 	if err := h.rewritePlacement(b.Index(0)); err != nil {
@@ -104,7 +104,7 @@ func (h *Host) Rewrite(ctx context.Context, b Barrier) error {
 	if err := h.logs.Rewrite(ctx); err != nil {
 		return err
 	}
-	rest := h.cfg.BuildRest
+	rest := h.cfg.BuildPause
 	if rest == nil {
 		rest = func(time.Duration) time.Duration { return 0 }
 	}
@@ -125,7 +125,7 @@ func (h *Host) checkRewriteSpace() error {
 }
 
 // truncateLogs removes the shard groups' entries before a barrier.
-func (h *Host) cutLogs(b Barrier) error {
+func (h *Host) truncateLogs(b Barrier) error {
 	h.trimming <- struct{}{}
 	defer func() { <-h.trimming }()
 	groups := slices.DeleteFunc(h.Groups(), func(g *Group) bool { return b.Index(g.id) == 0 })
@@ -142,11 +142,11 @@ func (h *Host) cutLogs(b Barrier) error {
 // rewritePlacement leaves the placement group one new snapshot, and its log from an index on. On a node
 // that is no longer a member it leaves only the votes.
 func (h *Host) rewritePlacement(keep uint64) error {
-	p, store, err := h.takePlacement()
+	p, store, err := h.reservePlacement()
 	if store == nil {
 		return err
 	}
-	defer h.untake(0)
+	defer h.unreserveGroup(0)
 	fs, dir := h.cfg.FS, h.cfg.path("placement", "snapshots")
 	old, err := fs.List(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -170,21 +170,21 @@ func (h *Host) rewritePlacement(keep uint64) error {
 
 // reservePlacement keeps the placement group from starting until unreserveGroup, unless it returns no store. p is nil
 // if the node has left the group.
-func (h *Host) takePlacement() (p *Placement, store *sealedStore, err error) {
+func (h *Host) reservePlacement() (p *Placement, store *sealedStore, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	placed, err := h.Placed()
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case h.starting[0] || h.placement == nil && h.places != nil && placed != PlacedLeft:
+	case h.starting[0] || h.placement == nil && h.placementStore != nil && placed != PlacedLeft:
 		return nil, nil, errors.New("its replica is not running")
 	case h.placement != nil:
 		p, store = h.placement, h.placement.store
-	case h.places == nil:
+	case h.placementStore == nil:
 		return nil, nil, nil
 	default:
-		store = h.places
+		store = h.placementStore
 	}
 	h.starting[0] = true
 	return p, store, nil
@@ -212,7 +212,7 @@ func (h *Host) Usage() (crypt.Usage, error) {
 		}
 	}
 	h.mu.Lock()
-	store := h.places
+	store := h.placementStore
 	if h.placement != nil {
 		store = h.placement.store
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // pinAfterSend is how long the log stays pinned after a snapshot was sent, so that the follower can continue from it.
-const sendHold = time.Minute
+const pinAfterSend = time.Minute
 
 // snapshotStore implements a group's raft.SnapshotStore.
 //
@@ -58,15 +58,15 @@ type snapshotStore struct {
 
 	marking chan struct{} // semaphore; held while the marker is written to disk
 
-	mu      sync.Mutex
-	mark    marker          // guarded by mu; index 0: none yet
-	coming  *staging        // guarded by mu; being received; nil: none
-	staged  *staging        // guarded by mu; fully received, being passed to raft
-	pending *pendingInstall // guarded by mu; its record is on disk
-	pins    []*logPin       // guarded by mu; of snapshots being sent or recently sent
-	serial  int             // guarded by mu; makes directory names unique
-	refused int64           // guarded by mu; size of the last snapshot if it did not fit, else 0
-	over    bool            // guarded by mu
+	mu            sync.Mutex
+	mark          marker          // guarded by mu; index 0: none yet
+	receiving     *staging        // guarded by mu; being received; nil: none
+	staged        *staging        // guarded by mu; fully received, being passed to raft
+	pending       *pendingInstall // guarded by mu; its record is on disk
+	pins          []*logPin       // guarded by mu; of snapshots being sent or recently sent
+	serial        int             // guarded by mu; makes directory names unique
+	rejectedBytes int64           // guarded by mu; size of the last snapshot if it did not fit, else 0
+	closed        bool            // guarded by mu
 }
 
 var (
@@ -132,7 +132,7 @@ func (s *snapshotStore) pinned() (first uint64) {
 func (s *snapshotStore) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.over = true
+	s.closed = true
 }
 
 func (m *marker) meta(id string, size int64) *raft.SnapshotMeta {
@@ -241,7 +241,7 @@ func (r *exportReader) Read([]byte) (int, error) {
 
 // WriteTo streams the state.
 func (r *exportReader) WriteTo(w io.Writer) (int64, error) {
-	n, err := r.export.WriteTo(&pacedWriter{w: w, p: &r.store.g.host.sending, stop: r.store.g.host.stop})
+	n, err := r.export.WriteTo(&rateLimitedWriter{w: w, p: &r.store.g.host.snapshotLimiter, stop: r.store.g.host.stop})
 	r.sent = err == nil
 	return n, err
 }
@@ -254,7 +254,7 @@ func (r *exportReader) Close() error {
 		defer r.store.mu.Unlock()
 		r.keep.until = time.Now()
 		if r.sent {
-			r.keep.until = r.keep.until.Add(sendHold)
+			r.keep.until = r.keep.until.Add(pinAfterSend)
 		}
 	})
 	return r.err
@@ -359,7 +359,7 @@ func (s *snapshotStore) Ready() error {
 		return err
 	}
 	s.mu.Lock()
-	size := s.refused
+	size := s.rejectedBytes
 	s.mu.Unlock()
 	if size == 0 {
 		return nil
@@ -398,9 +398,9 @@ func (s *snapshotStore) ReceiveSnapshot(meta *raft.InstallSnapshotRequest) (tran
 	defer s.g.host.incoming.Unlock()
 	err := s.fits(meta.Size)
 	s.mu.Lock()
-	s.refused = 0
+	s.rejectedBytes = 0
 	if err != nil {
-		s.refused = meta.Size
+		s.rejectedBytes = meta.Size
 	}
 	s.mu.Unlock()
 	if err != nil {
@@ -408,7 +408,7 @@ func (s *snapshotStore) ReceiveSnapshot(meta *raft.InstallSnapshotRequest) (tran
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.over {
+	if s.closed {
 		return nil, ErrStopped
 	}
 	if s.pending != nil {
@@ -421,8 +421,8 @@ func (s *snapshotStore) ReceiveSnapshot(meta *raft.InstallSnapshotRequest) (tran
 		return nil, fmt.Errorf("shardgroup: receive snapshot of %s: %w", s.g.id, err)
 	}
 	s.g.log.Info("receiving snapshot", "index", meta.LastLogIndex, "bytes", meta.Size)
-	s.coming = &staging{store: s, meta: *meta, dir: dir, importer: im, begun: time.Now()}
-	return s.coming, nil
+	s.receiving = &staging{store: s, meta: *meta, dir: dir, importer: im, begun: time.Now()}
+	return s.receiving, nil
 }
 
 func (st *staging) Write(p []byte) (int, error) {
@@ -438,7 +438,7 @@ func (st *staging) Write(p []byte) (int, error) {
 func (s *snapshotStore) rebuild() (b api.Rebuild) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if st := s.coming; st != nil {
+	if st := s.receiving; st != nil {
 		b.Received, b.Expected = uint64(st.got.Load()), uint64(st.meta.Size)
 		b.Millis = uint64(time.Since(st.begun).Milliseconds())
 	}
@@ -465,8 +465,8 @@ func (st *staging) Release() {
 	if s.staged == st {
 		s.staged = nil
 	}
-	if s.coming == st {
-		s.coming = nil
+	if s.receiving == st {
+		s.receiving = nil
 	}
 	taken := st.taken
 	s.mu.Unlock()

@@ -55,7 +55,7 @@ func TestSnapshotOvertaken(t *testing.T) {
 	g := c.leader(1)
 	late, err := g.snaps.Create(raft.SnapshotVersionMax, 1, 1, g.spec.configuration(), 1, nil)
 	if err == nil {
-		err = (&flushed{g: g, applied: 1}).Persist(late)
+		err = (&flushSnapshot{g: g, applied: 1}).Persist(late)
 	}
 	if err == nil {
 		err = g.raft.Snapshot().Error()

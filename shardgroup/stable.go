@@ -41,7 +41,7 @@ func openBolt(path string) (*raftboltdb.BoltStore, error) {
 	})
 	if err != nil {
 		if errors.Is(err, bberrors.ErrInvalid) || errors.Is(err, bberrors.ErrChecksum) || errors.Is(err, bberrors.ErrVersionMismatch) {
-			return nil, partError(path, "is damaged or no store of votes: "+err.Error())
+			return nil, storeError(path, "is damaged or no store of votes: "+err.Error())
 		}
 		return nil, fmt.Errorf("shardgroup: open vote store %s: %w", path, err)
 	}

@@ -23,22 +23,22 @@ type TxnStats struct {
 	Waiting  int           // commands that wait for locks now
 	Waits    uint64        // waits that have ended
 	WaitTime time.Duration // their total duration
-	Stepped  uint64        // commands that yielded to an older transaction
+	Yielded  uint64        // commands that yielded to an older transaction
 
-	FrontLocks int    // pessimistic locks held now
-	Locked     uint64 // pessimistic locks acquired
+	PessimisticLocks int    // pessimistic locks held now
+	Locked           uint64 // pessimistic locks acquired
 
 	// Recovery of abandoned transactions.
-	Rescued  uint64 // recoveries started
-	Aborted  uint64 // transactions that recovery aborted
-	Resolved uint64 // Resolve commands that were acknowledged
+	Recoveries uint64 // recoveries started
+	Aborted    uint64 // transactions that recovery aborted
+	Resolved   uint64 // Resolve commands that were acknowledged
 }
 
 // recoveryCounts holds the recovery counters of TxnStats.
-type recoveryCounts struct{ rescued, aborted, resolved atomic.Uint64 }
+type recoveryCounts struct{ started, aborted, resolved atomic.Uint64 }
 
 // note counts the result of one recovery message.
-func (c *recoveryCounts) note(s txn.Step, a *txn.Answer) {
+func (c *recoveryCounts) note(s txn.Step, a *txn.Response) {
 	switch {
 	case (s == txn.AbortIfUndecided || s == txn.Reject) && a.State == txn.Aborted && !a.Duplicate:
 		c.aborted.Add(1)
@@ -50,10 +50,10 @@ func (c *recoveryCounts) note(s txn.Step, a *txn.Answer) {
 // TxnStats returns the group's transaction statistics.
 func (g *Group) TxnStats() TxnStats {
 	s := TxnStats{
-		Stepped: g.locks.stepped.Load(), Waits: g.locks.waited[0].Load(),
+		Yielded: g.locks.yielded.Load(), Waits: g.locks.waited[0].Load(),
 		WaitTime: time.Duration(g.locks.waited[1].Load()) * time.Microsecond,
-		Locked:   g.locks.taken.Load(), FrontLocks: int(g.locks.count.Load()),
-		Rescued: g.recovery.rescued.Load(), Aborted: g.recovery.aborted.Load(), Resolved: g.recovery.resolved.Load(),
+		Locked:   g.locks.acquired.Load(), PessimisticLocks: int(g.locks.count.Load()),
+		Recoveries: g.recovery.started.Load(), Aborted: g.recovery.aborted.Load(), Resolved: g.recovery.resolved.Load(),
 	}
 	g.locks.mu.Lock()
 	s.Waiting = len(g.locks.waiting)

@@ -50,7 +50,7 @@ func (s *Stopped) Close() error {
 }
 
 // ReplicaInfo describes a stopped node's replica of a group.
-type Remains struct {
+type ReplicaInfo struct {
 	Group placement.GroupID
 	// Index and Term are those of the last log entry, and Written is when its leader appended it. If a snapshot has
 	// replaced that entry, Written is the group clock after it. Written is zero if it is not known.
@@ -59,19 +59,19 @@ type Remains struct {
 	// Members is the newest configuration that the replica has.
 	Members []placement.Server
 	// Complete reports that, at some time, the replica had every entry that its group had acknowledged.
-	Whole bool
+	Complete bool
 	// Prepared counts the prepared transactions in the applied state.
 	Prepared int
 }
 
 // Replicas lists the node's replicas, including that of the placement group.
-func (s *Stopped) Remains() ([]Remains, error) {
+func (s *Stopped) Replicas() ([]ReplicaInfo, error) {
 	h := s.h
-	var all []Remains
+	var all []ReplicaInfo
 	if placed, err := h.Placed(); err != nil {
 		return nil, err
-	} else if h.places != nil && placed != PlacedLeft {
-		list, err := h.places.List()
+	} else if h.placementStore != nil && placed != PlacedLeft {
+		list, err := h.placementStore.List()
 		if err != nil {
 			return nil, err
 		}
@@ -79,11 +79,11 @@ func (s *Stopped) Remains() ([]Remains, error) {
 		if len(list) > 0 {
 			end = marker{index: list[0].Index, term: list[0].Term, conf: list[0].Configuration}
 		}
-		r, err := remainsOf(0, h.places, end)
+		r, err := readReplicaInfo(0, h.placementStore, end)
 		if err != nil {
 			return nil, err
 		}
-		r.Whole = true
+		r.Complete = true
 		all = append(all, r)
 	}
 	for _, n := range h.logs.Groups(keyGroup) {
@@ -92,7 +92,7 @@ func (s *Stopped) Remains() ([]Remains, error) {
 		if err != nil {
 			return nil, err
 		}
-		if spec.phase == phaseClearing || spec.phase == phaseGoing {
+		if spec.phase == phaseClearing || spec.phase == phaseRemoving {
 			continue // the replica is being deleted
 		}
 		end, err := h.markerOf(id)
@@ -106,7 +106,7 @@ func (s *Stopped) Remains() ([]Remains, error) {
 			}
 			end = p.marker // the next start installs it
 		}
-		r, err := remainsOf(id, openLogStore(h.logs, id, h.clock, h.fatal, func() {}), end)
+		r, err := readReplicaInfo(id, openLogStore(h.logs, id, h.clock, h.fatal, func() {}), end)
 		if err != nil {
 			return nil, err
 		}
@@ -117,7 +117,7 @@ func (s *Stopped) Remains() ([]Remains, error) {
 		if clock := machine.Clock(); r.Written.IsZero() && clock != 0 && machine.Applied() >= end.applied {
 			r.Written = clock.Time()
 		}
-		r.Whole, r.Prepared = spec.phase == phaseWhole && r.Index > 0, len(machine.Holders())
+		r.Complete, r.Prepared = spec.phase == phaseComplete && r.Index > 0, len(machine.Holders())
 		all = append(all, r)
 	}
 	for i := range all {
@@ -130,8 +130,8 @@ func (s *Stopped) Remains() ([]Remains, error) {
 
 // readReplicaInfo reads the last entry and the newest configuration of a log. end describes the newest snapshot. The
 // log may end at the same entry, or earlier.
-func remainsOf(id placement.GroupID, logs raft.LogStore, end marker) (Remains, error) {
-	r := Remains{Group: id, Index: end.index, Term: end.term}
+func readReplicaInfo(id placement.GroupID, logs raft.LogStore, end marker) (ReplicaInfo, error) {
+	r := ReplicaInfo{Group: id, Index: end.index, Term: end.term}
 	last, err := logs.LastIndex()
 	if err != nil {
 		return r, err
@@ -176,8 +176,8 @@ func (s *Stopped) TakeOver(groups []placement.GroupID, why *placement.Recovery) 
 		if err != nil {
 			return err
 		}
-		if spec.phase != phaseWhole { // no better replica is left
-			spec.phase = phaseWhole
+		if spec.phase != phaseComplete { // no better replica is left
+			spec.phase = phaseComplete
 			changes = append(changes, seglog.Change{Key: groupKey(keyGroup, id), Value: encodeGroup(spec)})
 		}
 	}

@@ -26,13 +26,13 @@ func TestRemainsNameTheLastEntry(t *testing.T) {
 	var last raft.Log
 	var applied uint64 // by the state on disk
 	mark := marker{conf: c.specs[0].configuration(), confIndex: 1}
-	remains := func() Remains {
+	remains := func() ReplicaInfo {
 		t.Helper()
 		s, err := OpenStopped(Config{NodeID: "n1", Incarnation: "1", Dir: dir, Logger: testLogger()})
 		if err != nil {
 			t.Fatal(err)
 		}
-		all, err := s.Remains()
+		all, err := s.Replicas()
 		if err = errors.Join(err, s.Close()); err != nil || len(all) != 1 {
 			t.Fatalf("%+v, %v", all, err)
 		}

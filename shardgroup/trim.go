@@ -11,13 +11,13 @@ const (
 	// trimTick is how often the log's size is checked.
 	trimTick = 200 * time.Millisecond
 	// minLogBudget is the log's budget even if the state is tiny. A smaller one would cause too many flushes.
-	leastLog = 64 << 20
+	minLogBudget = 64 << 20
 	// resendBytes bounds the suffix of a group's log that is always kept. A leader may resend those entries, and the
 	// follower then looks them up in its own log.
 	resendBytes = 2 << 20
 	// followerBudgetFactor is by what factor the log may exceed its budget for lagging followers. It is bounded
 	// because each segment needs a file descriptor.
-	heldTimes = 8
+	followerBudgetFactor = 8
 )
 
 // trim keeps the node's log within its budget.
@@ -51,35 +51,35 @@ func (h *Host) trimOnce() {
 	h.trimming <- struct{}{}
 	defer func() { <-h.trimming }()
 	groups := h.Groups()
-	room, used := h.logRoom(), h.logs.Used()
-	crowded, due := used > room, false
+	budget, used := h.logBudget(), h.logs.Used()
+	overBudget, due := used > budget, false
 	for _, g := range groups {
 		due = due || g.snapshotDue(1)
 	}
-	if !due && !crowded {
+	if !due && !overBudget {
 		return
 	}
-	var ripe []*Group
+	var toFlush []*Group
 	for _, g := range groups {
 		// One flush serves all groups, so include those that are halfway due. Also include those whose old entries
 		// must be flushed before they can be truncated.
-		if g.snapshotDue(2) || crowded && g.pins(room/2) {
-			ripe = append(ripe, g)
+		if g.snapshotDue(2) || overBudget && g.pins(budget/2) {
+			toFlush = append(toFlush, g)
 		}
 	}
-	h.takeSnapshots(ripe)
-	tooMuch := used > 2*room && used > h.heldRoom(room)
+	h.takeSnapshots(toFlush)
+	tooMuch := used > 2*budget && used > h.followerLogBudget(budget)
 	for _, g := range groups {
 		// Truncate in small steps. Segments that become free one by one are reused, while many at once are deleted
 		// and must be created again.
-		g.truncate(room-room/16, tooMuch)
+		g.truncate(budget-budget/16, tooMuch)
 	}
 }
 
 // logBudget returns how much disk the log may use now. If a follower lags by more than the size of the state, a
 // snapshot is faster.
-func (h *Host) logRoom() int64 {
-	least := min(leastLog, h.cfg.LogBytes)
+func (h *Host) logBudget() int64 {
+	least := min(minLogBudget, h.cfg.LogBytes)
 	if h.full.Load() {
 		return least
 	}
@@ -96,8 +96,8 @@ func (h *Host) logRoom() int64 {
 // followerLogBudget returns how much disk the log may use while followers receive a snapshot or catch up. Truncating
 // entries that they need forces another snapshot, and under the same load that repeats indefinitely. So the log may
 // grow to the size of the state, if as much disk stays free.
-func (h *Host) heldRoom(room int64) int64 {
-	least := 2 * room
+func (h *Host) followerLogBudget(budget int64) int64 {
+	least := 2 * budget
 	m, err := h.state.Metrics()
 	if err != nil || h.full.Load() {
 		return least
@@ -106,7 +106,7 @@ func (h *Host) heldRoom(room int64) int64 {
 	if err != nil {
 		return least
 	}
-	return max(least, min(heldTimes*room, int64(m.DiskBytes), int64(min(free, math.MaxInt64))))
+	return max(least, min(followerBudgetFactor*budget, int64(m.DiskBytes), int64(min(free, math.MaxInt64))))
 }
 
 // snapshotDue reports whether the log has reached 1/part of a snapshot threshold.
@@ -180,9 +180,9 @@ func (g *Group) truncate(bytes int64, tooMuch bool) {
 	}
 	id := uint32(g.id)
 	keep := g.logs.log.Recent(id, bytes)
-	resend := max(g.logs.log.Short(id, resendBytes), last-min(last, maxAppendEntries)+1)
+	resend := max(g.logs.log.SuffixWithin(id, resendBytes), last-min(last, maxAppendEntries)+1)
 	keep = max(min(keep, resend), last-min(last, g.host.cfg.TrailingEntries)+1)
-	if next := g.awaited(); next != 0 && !tooMuch {
+	if next := g.neededByFollowers(); next != 0 && !tooMuch {
 		keep = min(keep, next)
 	}
 	g.logs.trim(min(keep-1, g.snaps.marker().index))
@@ -190,12 +190,12 @@ func (g *Group) truncate(bytes int64, tooMuch bool) {
 
 // neededByFollowers returns the lowest index that a follower needs, or 0 if there is none. It considers followers
 // that receive a snapshot and responsive ones that lag. It ignores unreachable followers.
-func (g *Group) awaited() uint64 {
+func (g *Group) neededByFollowers() uint64 {
 	next := g.snaps.pinned()
 	first, _ := g.logs.FirstIndex()
 	for _, s := range g.servers() {
 		p := g.trans.Progress(s.ID)
-		if s.ID == g.self || !g.answers(&p) || p.LastIndex < first {
+		if s.ID == g.self || !g.isResponsive(&p) || p.LastIndex < first {
 			continue // the log is not retained for this member
 		}
 		if next == 0 || p.LastIndex < next {

@@ -177,7 +177,7 @@ func TestLogHeldForSlowFollower(t *testing.T) {
 	if slow == l {
 		slow = c.group(c.order[1], 1)
 	}
-	slow.trans.RefuseEntries(errors.New("slow"))
+	slow.trans.RejectEntries(errors.New("slow"))
 	large := raw(t, map[string]any{"pad": strings.Repeat("p", 20<<10)})
 	for i := 0; l.host.logs.Used() < room+room/2; i++ {
 		c.must(1, write(api.OpPut, fmt.Sprintf("d-%d", i%50), large))
@@ -188,7 +188,7 @@ func TestLogHeldForSlowFollower(t *testing.T) {
 	if first, _ := l.logs.FirstIndex(); first > had {
 		t.Errorf("the log begins at %d, a follower is at %d", first, had)
 	}
-	slow.trans.RefuseEntries(nil)
+	slow.trans.RejectEntries(nil)
 	c.equal(1)
 }
 

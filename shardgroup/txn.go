@@ -20,9 +20,9 @@ import (
 type Resolver interface {
 	// Step proposes a command in the group that owns its partition. The resolver fills in the epoch. After an error
 	// the outcome is unknown: the command may have been applied.
-	Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error)
+	Step(ctx context.Context, x *fsm.Txn) (txn.Response, error)
 	// Decision returns the transaction's status at its coordinator partition, as of some point during the call.
-	Decision(ctx context.Context, home placement.PartitionID, id txn.ID) (txn.Answer, error)
+	Decision(ctx context.Context, coordinator placement.PartitionID, id txn.ID) (txn.Response, error)
 }
 
 // SetResolver sets how the host reaches other groups. It may be called after groups have started. Until then, no
@@ -38,30 +38,32 @@ func (g *Group) resolve() (Resolver, bool) {
 
 // YieldError reports that a transaction's command was not proposed because an older transaction holds a lock that it
 // needs (wait-die).
-type StepBack struct{ Rival txn.ID }
+type YieldError struct{ Holder txn.ID }
 
-func (e *StepBack) Error() string { return "shardgroup: an older transaction holds what is needed" }
+func (e *YieldError) Error() string { return "shardgroup: an older transaction holds what is needed" }
 
 // ProposeTxn waits for conflicting locks and then replicates a transaction's command.
 //
 // mayAlwaysWait means that the transaction holds no locks elsewhere, so it cannot be part of a deadlock and may wait
 // for any holder. Otherwise it waits only for younger transactions, and yields to an older one with *YieldError. A
 // Decide that must yield is proposed anyway, and the state machine rejects it.
-func (g *Group) ProposeTxn(ctx context.Context, c fsm.Command, born hlc.Timestamp, free bool) (fsm.Result, error) {
+func (g *Group) ProposeTxn(
+	ctx context.Context, c fsm.Command, firstAttempt hlc.Timestamp, mayAlwaysWait bool,
+) (fsm.Result, error) {
 	x := c.Txn
-	if x.Settle != nil {
+	if x.Push != nil {
 		g.awaitConfirm(ctx, x.Partition, x.ID)
 	}
 	waits := waitsForLocks(x)
 	if waits {
-		if rival, back := g.awaitLocks(ctx, &c, waitOf(&c), born, free); back && x.Decide == nil {
-			return fsm.Result{}, &StepBack{rival}
+		if winner, yield := g.awaitLocks(ctx, &c, waitOf(&c), firstAttempt, mayAlwaysWait); yield && x.Decide == nil {
+			return fsm.Result{}, &YieldError{winner}
 		}
 	}
 	res, err := g.Propose(ctx, c)
 	if waits && err == nil {
 		// The state machine now holds the locks that the transaction still needs, if any.
-		g.locks.commits(x.ID)
+		g.locks.releaseOnCommit(x.ID)
 	}
 	return res, err
 }
@@ -70,25 +72,25 @@ func (g *Group) ProposeTxn(ctx context.Context, c fsm.Command, born hlc.Timestam
 // returns false, and does nothing, if the command would have to wait or cannot be proposed now.
 func (g *Group) StartTxn(c fsm.Command, done func(fsm.Result, error)) bool {
 	x := c.Txn
-	if x.Settle != nil && g.machine.Staged(x.Partition, x.ID) {
+	if x.Push != nil && g.machine.Staged(x.Partition, x.ID) {
 		return false
 	}
 	if waitsForLocks(x) {
 		if holders, _ := g.machine.Blockers(&c); len(g.unreleased(holders)) > 0 {
 			return false
 		}
-		if fronts, _ := g.locks.blockers(&c, time.Now()); len(fronts) > 0 {
+		if pessimistic, _ := g.locks.blockers(&c, time.Now()); len(pessimistic) > 0 {
 			return false
 		}
-		tell := done
+		callback := done
 		done = func(res fsm.Result, err error) {
 			if err == nil {
-				g.locks.commits(x.ID)
+				g.locks.releaseOnCommit(x.ID)
 			}
-			tell(res, err)
+			callback(res, err)
 		}
 	}
-	p, ok := g.starting(c, done)
+	p, ok := g.tryNewProposal(c, done)
 	if ok {
 		g.writer.add([]*leader.Proposal{p}, false)
 	}
@@ -96,10 +98,10 @@ func (g *Group) StartTxn(c fsm.Command, done func(fsm.Result, error)) bool {
 }
 
 // tryNewProposal creates a proposal without blocking. It returns false if the group cannot accept the command now.
-func (g *Group) starting(c fsm.Command, done func(fsm.Result, error)) (*leader.Proposal, bool) {
+func (g *Group) tryNewProposal(c fsm.Command, done func(fsm.Result, error)) (*leader.Proposal, bool) {
 	// Do not call admit. It waits for a new term to become ready, and this goroutine may be the one that must deliver
 	// the outcome of that term's first entry.
-	if g.ready.Load() == 0 || g.check() != nil || !takenFull(&c) && g.shortOfDisk() != nil {
+	if g.ready.Load() == 0 || g.check() != nil || !allowedWhenFull(&c) && g.checkDiskSpace() != nil {
 		return nil, false
 	}
 	p, err := g.newProposal(c, time.Now(), done)
@@ -124,8 +126,8 @@ func (g *Group) AwaitWrite(ctx context.Context, c *fsm.Command) {
 const confirmWait = 5 * time.Millisecond
 
 // awaitConfirm waits up to confirmWait while a transaction is staged at its coordinator partition in this group.
-func (g *Group) awaitConfirm(ctx context.Context, home placement.PartitionID, id txn.ID) {
-	if !g.machine.Staged(home, id) {
+func (g *Group) awaitConfirm(ctx context.Context, coordinator placement.PartitionID, id txn.ID) {
+	if !g.machine.Staged(coordinator, id) {
 		return
 	}
 	g.beginWait()
@@ -134,7 +136,7 @@ func (g *Group) awaitConfirm(ctx context.Context, home placement.PartitionID, id
 	defer timer.Stop()
 	for {
 		changed := g.machine.Changed()
-		if !g.machine.Staged(home, id) {
+		if !g.machine.Staged(coordinator, id) {
 			return
 		}
 		select {
@@ -151,22 +153,22 @@ func (g *Group) awaitConfirm(ctx context.Context, home placement.PartitionID, id
 
 // RecoverStatus determines a transaction's status, given the first response of its coordinator partition. If the
 // transaction is staged, it queries the participants and reports the outcome of their votes to the coordinator
-// partition. abort and above are as in txn.NewInquiry.
-func Inquire(ctx context.Context, r Resolver, id txn.ID, home placement.PartitionID, abort bool, above hlc.Timestamp, first txn.Answer) (txn.Answer, error) {
+// partition. abort and above are as in txn.NewStatusRecovery.
+func RecoverStatus(ctx context.Context, r Resolver, id txn.ID, coordinator placement.PartitionID, abort bool, above hlc.Timestamp, first txn.Response) (txn.Response, error) {
 	if first.State != txn.Staged {
 		return first, nil
 	}
-	q := txn.NewInquiry(home, abort, above)
-	ms := q.Answer(q.Begin()[0], first)
+	q := txn.NewStatusRecovery(coordinator, abort, above)
+	ms := q.HandleResponse(q.Begin()[0], first)
 	for {
 		if a, known := q.Outcome(); known {
 			return a, nil
 		}
-		answers := make([]txn.Answer, len(ms))
+		responses := make([]txn.Response, len(ms))
 		errs := make([]error, len(ms))
 		var all sync.WaitGroup
 		for i := range ms {
-			one := func() { answers[i], errs[i] = r.Step(ctx, fsm.MessageTxn(id, ms[i])) }
+			one := func() { responses[i], errs[i] = r.Step(ctx, fsm.MessageTxn(id, ms[i])) }
 			if i < len(ms)-1 {
 				all.Go(one)
 			} else {
@@ -177,9 +179,9 @@ func Inquire(ctx context.Context, r Resolver, id txn.ID, home placement.Partitio
 		var next []txn.Message
 		for i, m := range ms {
 			if errs[i] != nil {
-				return txn.Answer{}, errs[i]
+				return txn.Response{}, errs[i]
 			}
-			next = append(next, q.Answer(m, answers[i])...)
+			next = append(next, q.HandleResponse(m, responses[i])...)
 		}
 		ms = next
 	}
@@ -190,11 +192,11 @@ func waitOf(c *fsm.Command) Waiting {
 	x := c.Txn
 	switch {
 	case x.Prepare != nil:
-		return Waiting{What: WaitPrepare, Home: x.Prepare.Home, HomeKnown: true}
+		return Waiting{What: WaitPrepare, CoordinatorPartition: x.Prepare.CoordinatorPartition, CoordinatorKnown: true}
 	case x.Decide != nil:
-		return Waiting{What: WaitDecide, Home: x.Partition, HomeKnown: true}
+		return Waiting{What: WaitDecide, CoordinatorPartition: x.Partition, CoordinatorKnown: true}
 	}
-	return Waiting{What: WaitCommit, Home: x.Partition, HomeKnown: true}
+	return Waiting{What: WaitCommit, CoordinatorPartition: x.Partition, CoordinatorKnown: true}
 }
 
 // lockPoll is how often a waiter checks for expired locks.
@@ -210,7 +212,7 @@ func (g *Group) lockTimeout() time.Duration { return g.host.cfg.RoundTrip.Extend
 // awaitLocks waits until no other transaction holds a lock that the command needs, or until the timeout. After a
 // timeout the state machine decides. If yield is set, the command must yield to the older transaction winner. shown
 // describes the wait for Waits.
-func (g *Group) awaitLocks(ctx context.Context, c *fsm.Command, shown Waiting, born hlc.Timestamp, free bool) (rival txn.ID, back bool) {
+func (g *Group) awaitLocks(ctx context.Context, c *fsm.Command, shown Waiting, firstAttempt hlc.Timestamp, mayAlwaysWait bool) (winner txn.ID, yield bool) {
 	var self txn.ID
 	if c.Txn != nil {
 		self = c.Txn.ID
@@ -220,42 +222,42 @@ func (g *Group) awaitLocks(ctx context.Context, c *fsm.Command, shown Waiting, b
 	for {
 		now := time.Now()
 		holders, released := g.machine.Blockers(c)
-		if shown.HomeKnown { // a Prepare, Decide or Commit
+		if shown.CoordinatorKnown { // a Prepare, Decide or Commit
 			holders = g.unreleased(holders)
 		}
-		fronts, unlocked := g.locks.blockers(c, now)
-		if len(holders) == 0 && len(fronts) == 0 {
+		pessimistic, unlocked := g.locks.blockers(c, now)
+		if len(holders) == 0 && len(pessimistic) == 0 {
 			break
 		}
 		late := false
 		wall := g.host.cfg.Clock.Now()
 		for _, h := range holders {
 			late = late || h.Deadline <= wall
-			if !free && h.Born != born && older(h.Born, h.ID, born, self) {
-				rival, back = h.ID, true
+			if !mayAlwaysWait && h.FirstAttempt != firstAttempt && older(h.FirstAttempt, h.ID, firstAttempt, self) {
+				winner, yield = h.ID, true
 			}
 		}
-		for _, f := range fronts {
-			if holder := f.frontLock.id; !free && older(f.born, holder, born, self) {
-				rival, back = holder, true
+		for _, f := range pessimistic {
+			if holder := f.pessimisticLock.id; !mayAlwaysWait && older(f.firstAttempt, holder, firstAttempt, self) {
+				winner, yield = holder, true
 			}
 		}
-		if back {
-			g.locks.stepped.Add(1)
-			g.writer.step((*leader.Scheduler).Hurry) // so that a retry does not meet the same locks
+		if yield {
+			g.locks.yielded.Add(1)
+			g.writer.step((*leader.Scheduler).FlushDeferred) // so that a retry does not meet the same locks
 			break
 		}
 		if w == nil {
 			g.beginWait()
 			begun := shown // copied here, so that only a command that waits allocates
-			begun.ID, begun.Born, begun.Since = self, born, now
+			begun.ID, begun.FirstAttempt, begun.Since = self, firstAttempt, now
 			w = &begun
-			g.locks.enter(w)
+			g.locks.addWaiter(w)
 			timer = time.NewTimer(g.lockTimeout())
 		}
-		g.locks.reasons(w, holders, fronts)
+		g.locks.setBlockers(w, holders, pessimistic)
 		if late {
-			g.maintenance.hurryUp()
+			g.maintenance.wakeRecovery()
 		}
 		up := false
 		poll := time.NewTimer(lockPoll)
@@ -277,10 +279,10 @@ func (g *Group) awaitLocks(ctx context.Context, c *fsm.Command, shown Waiting, b
 	}
 	if w != nil {
 		timer.Stop()
-		g.locks.leave(w)
+		g.locks.removeWaiter(w)
 		g.endWait()
 	}
-	return rival, back
+	return winner, yield
 }
 
 // unreleased removes the holders whose Confirm or Resolve precedes any command that is proposed now. Waiting
@@ -292,11 +294,11 @@ func (g *Group) unreleased(holders []fsm.Holder) []fsm.Holder {
 	g.writer.mu.Lock()
 	holders = slices.DeleteFunc(holders, func(h fsm.Holder) bool { return g.writer.sched.Releases(h.ID, h.Partition) })
 	g.writer.mu.Unlock()
-	return slices.DeleteFunc(holders, func(h fsm.Holder) bool { return !g.holds(&h) }) // it was applied meanwhile
+	return slices.DeleteFunc(holders, func(h fsm.Holder) bool { return !g.isPrepared(&h) }) // it was applied meanwhile
 }
 
-func older(born hlc.Timestamp, id txn.ID, than hlc.Timestamp, thanID txn.ID) bool {
-	return cmp.Or(cmp.Compare(born, than), bytes.Compare(id.Random[:], thanID.Random[:])) < 0
+func older(firstAttempt hlc.Timestamp, id txn.ID, than hlc.Timestamp, thanID txn.ID) bool {
+	return cmp.Or(cmp.Compare(firstAttempt, than), bytes.Compare(id.Random[:], thanID.Random[:])) < 0
 }
 
 // Lock acquires a pessimistic lock on a document that the transaction will then read. The lock is held until the
@@ -304,7 +306,7 @@ func older(born hlc.Timestamp, id txn.ID, than hlc.Timestamp, thanID txn.ID) boo
 //
 // An older transaction waits for the holder, and a younger one yields (*YieldError). mayAlwaysWait means that the
 // transaction holds no locks yet, so it cannot deadlock and may wait for any holder.
-func (g *Group) Lock(ctx context.Context, id txn.ID, born hlc.Timestamp, k fsm.ReadKey, ttl time.Duration, free bool) error {
+func (g *Group) Lock(ctx context.Context, id txn.ID, firstAttempt hlc.Timestamp, k fsm.ReadKey, ttl time.Duration, mayAlwaysWait bool) error {
 	if _, err := g.term(ctx); err != nil {
 		return err
 	}
@@ -314,19 +316,19 @@ func (g *Group) Lock(ctx context.Context, id txn.ID, born hlc.Timestamp, k fsm.R
 		Part: txn.Part{Writes: []txn.Write{{Collection: k.Collection, ID: k.ID}}},
 	}}}
 	limit := time.Now().Add(g.lockTimeout())
-	mine := frontLock{id: id, born: born}
-	g.locks.want(key, mine)
-	defer g.locks.unwant(key, id)
+	mine := pessimisticLock{id: id, firstAttempt: firstAttempt}
+	g.locks.addRequest(key, mine)
+	defer g.locks.removeRequest(key, id)
 	for {
-		if rival, back := g.awaitLocks(ctx, &c, Waiting{What: WaitLock}, born, free); back {
-			return &StepBack{rival}
+		if winner, yield := g.awaitLocks(ctx, &c, Waiting{What: WaitLock}, firstAttempt, mayAlwaysWait); yield {
+			return &YieldError{winner}
 		}
 		if ctx.Err() != nil {
 			return ErrTimeout
 		}
 		now := time.Now()
 		mine.expires = now.Add(ttl)
-		h, changed, ok := g.locks.take(key, mine, now)
+		h, changed, ok := g.locks.tryAcquire(key, mine, now)
 		switch {
 		case ok:
 			// If leadership was lost meanwhile, the table may have been cleared before this lock was added. Nothing
@@ -338,12 +340,12 @@ func (g *Group) Lock(ctx context.Context, id txn.ID, born hlc.Timestamp, k fsm.R
 			// A read at the current timestamp must see the document's last write.
 			g.host.cfg.Clock.Observe(g.machine.Clock())
 			return nil
-		case h == (frontLock{}):
+		case h == (pessimisticLock{}):
 			return ErrOverloaded
 		case h.id == id: // a delayed request of a transaction that has ended
-			return &StepBack{id}
+			return &YieldError{id}
 		case now.After(limit):
-			return &StepBack{h.id}
+			return &YieldError{h.id}
 		case changed == nil:
 			continue // another transaction just acquired it; awaitLocks decides whether to wait
 		}
@@ -366,19 +368,19 @@ func (g *Group) Unlock(id txn.ID) { g.locks.end(id) }
 
 // TransferLocks moves a transaction's pessimistic locks to its successor for the same work, which would otherwise
 // wait for them.
-func (g *Group) PassLocks(from, to txn.ID) { g.locks.pass(from, to) }
+func (g *Group) TransferLocks(from, to txn.ID) { g.locks.transfer(from, to) }
 
 // PessimisticLocks returns the unexpired pessimistic locks, ordered by document.
-func (g *Group) FrontLocks() []FrontLock {
-	all := g.locks.fronts(time.Now())
-	slices.SortFunc(all, func(a, b FrontLock) int {
+func (g *Group) PessimisticLocks() []PessimisticLock {
+	all := g.locks.list(time.Now())
+	slices.SortFunc(all, func(a, b PessimisticLock) int {
 		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Collection, b.Collection), cmp.Compare(a.Document, b.Document))
 	})
 	return all
 }
 
 // PessimisticLockCount returns the number of locks in the lock table, including expired ones.
-func (g *Group) LocksUpFront() int { return int(g.locks.count.Load()) }
+func (g *Group) PessimisticLockCount() int { return int(g.locks.count.Load()) }
 
 // Waits returns the commands that are waiting for locks, longest wait first.
 func (g *Group) Waits() (now []Waiting) {
@@ -394,11 +396,11 @@ func (g *Group) Waits() (now []Waiting) {
 
 // Recovery of abandoned transactions.
 const (
-	settleTick = 200 * time.Millisecond
+	recoveryTick = 200 * time.Millisecond
 	// finishAfter is how long a committed transaction may stay unresolved before its coordinator partition resolves
 	// it. The coordinator is usually faster.
-	finishAfter  = time.Second
-	settleAtOnce = 16
+	finishAfter   = time.Second
+	maxRecoveries = 16
 	// These bound how long a prepared transaction stays undecided by this process's own clock, regardless of its
 	// deadline, because clocks can disagree.
 	shortestUndecided = time.Second
@@ -406,58 +408,58 @@ const (
 )
 
 // unfinishedTxn identifies a transaction that has not finished at a partition.
-type leftBehind struct {
+type unfinishedTxn struct {
 	id        txn.ID
 	partition placement.PartitionID
 	committed bool
 }
 
 // overdueTxn is an unfinished transaction that is due for recovery.
-type overdue struct {
-	leftBehind
+type overdueTxn struct {
+	unfinishedTxn
 	begin func() (txn.Recovery, []txn.Message)
 }
 
 // recoverTxns recovers transactions whose coordinator has failed, until ctx ends. These are prepared transactions
 // past their deadline, and committed ones that are not resolved.
-func (k *maintenance) settle(ctx context.Context) {
-	pulse := k.g.newPulse(settleTick)
-	defer pulse.stop()
+func (k *maintenance) recoverTxns(ctx context.Context) {
+	ticker := k.g.newIdleTicker(recoveryTick)
+	defer ticker.stop()
 	var bg sync.WaitGroup
 	defer bg.Wait()
-	slots := make(chan struct{}, settleAtOnce)
+	slots := make(chan struct{}, maxRecoveries)
 	var mu sync.Mutex
-	busy := map[leftBehind]bool{}
-	seen := map[leftBehind]time.Time{}  // when it was first seen, by the monotonic clock
-	tried := map[leftBehind]time.Time{} // when its last recovery started
+	busy := map[unfinishedTxn]bool{}
+	seen := map[unfinishedTxn]time.Time{}  // when it was first seen, by the monotonic clock
+	tried := map[unfinishedTxn]time.Time{} // when its last recovery started
 	expired := time.Now()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-pulse.timer.C:
-		case <-pulse.news:
-		case <-k.late:
+		case <-ticker.timer.C:
+		case <-ticker.wake:
+		case <-k.recoverNow:
 		}
-		if time.Since(expired) >= settleTick {
+		if time.Since(expired) >= recoveryTick {
 			expired = time.Now()
 			k.g.locks.expire(expired)
 		}
 		r, ok := k.g.resolve()
 		if !ok {
-			pulse.rest(true)
+			ticker.schedule(true)
 			continue
 		}
 		now := k.g.host.cfg.Clock.Now()
 		// run starts a recovery. It returns false if no slot became free in time.
-		run := func(o *overdue) bool {
+		run := func(o *overdueTxn) bool {
 			mu.Lock()
-			again := busy[o.leftBehind]
+			again := busy[o.unfinishedTxn]
 			mu.Unlock()
 			if again {
 				return true
 			}
-			wait := time.NewTimer(settleTick)
+			wait := time.NewTimer(recoveryTick)
 			defer wait.Stop()
 			select {
 			case slots <- struct{}{}:
@@ -467,24 +469,24 @@ func (k *maintenance) settle(ctx context.Context) {
 				return false
 			}
 			mu.Lock()
-			busy[o.leftBehind] = true
+			busy[o.unfinishedTxn] = true
 			mu.Unlock()
-			tried[o.leftBehind] = time.Now()
+			tried[o.unfinishedTxn] = time.Now()
 			bg.Go(func() {
 				rec, first := o.begin()
-				k.rescue(ctx, r, o.id, rec, first)
+				k.runRecovery(ctx, r, o.id, rec, first)
 				mu.Lock()
-				delete(busy, o.leftBehind)
+				delete(busy, o.unfinishedTxn)
 				mu.Unlock()
 				<-slots
 			})
 			return true
 		}
-		var all []*overdue
+		var all []*overdueTxn
 		// A hybrid clock that was pushed ahead stands still until the wall clock catches up. So a transaction is also
 		// overdue by this process's monotonic time. Recovering too early only aborts the transaction.
-		still := map[leftBehind]time.Time{}
-		age := func(name leftBehind) time.Duration {
+		still := map[unfinishedTxn]time.Time{}
+		age := func(name unfinishedTxn) time.Duration {
 			first, ok := seen[name]
 			if !ok {
 				first = time.Now()
@@ -493,49 +495,51 @@ func (k *maintenance) settle(ctx context.Context) {
 			return time.Since(first)
 		}
 		for _, h := range k.g.machine.Holders() {
-			name := leftBehind{h.ID, h.Partition, false}
+			name := unfinishedTxn{h.ID, h.Partition, false}
 			limit := min(max(h.Deadline.Time().Sub(h.At.Time()), shortestUndecided), longestUndecided)
 			if age(name) >= limit || h.Deadline <= now {
-				all = append(all, &overdue{name, func() (txn.Recovery, []txn.Message) {
-					return txn.NewRecovery(h.ID, h.Home, h.Partition, h.At)
+				all = append(all, &overdueTxn{name, func() (txn.Recovery, []txn.Message) {
+					return txn.NewRecovery(h.ID, h.CoordinatorPartition, h.Partition, h.At)
 				}})
 			}
 		}
 		for _, u := range k.g.machine.Unfinished(hlc.Max) {
-			name := leftBehind{u.ID, u.Home, true}
+			name := unfinishedTxn{u.ID, u.CoordinatorPartition, true}
 			if age(name) >= finishAfter || u.Record.At <= now.Add(-finishAfter) {
-				all = append(all, &overdue{name, func() (txn.Recovery, []txn.Message) {
-					return txn.NewFinish(u.ID, u.Home, u.Record)
+				all = append(all, &overdueTxn{name, func() (txn.Recovery, []txn.Message) {
+					return txn.NewFinish(u.ID, u.CoordinatorPartition, u.Record)
 				}})
 			}
 		}
 		// Some recoveries need groups that may be unreachable for hours, and each of those occupies a slot until it
 		// times out. So start with the least recently tried.
-		slices.SortStableFunc(all, func(a, b *overdue) int { return tried[a.leftBehind].Compare(tried[b.leftBehind]) })
+		slices.SortStableFunc(all, func(a, b *overdueTxn) int {
+			return tried[a.unfinishedTxn].Compare(tried[b.unfinishedTxn])
+		})
 		for _, o := range all {
 			if !run(o) {
 				break
 			}
 		}
-		maps.DeleteFunc(tried, func(name leftBehind, _ time.Time) bool { _, there := still[name]; return !there })
+		maps.DeleteFunc(tried, func(name unfinishedTxn, _ time.Time) bool { _, there := still[name]; return !there })
 		seen = still
-		pulse.rest(len(seen) > 0 || k.g.locks.count.Load() > 0)
+		ticker.schedule(len(seen) > 0 || k.g.locks.count.Load() > 0)
 	}
 }
 
 // wakeRecovery makes recoverTxns scan now.
-func (k *maintenance) hurryUp() {
+func (k *maintenance) wakeRecovery() {
 	select {
-	case k.late <- struct{}{}:
+	case k.recoverNow <- struct{}{}:
 	default:
 	}
 }
 
 // runRecovery sends a recovery's messages until it ends or times out. After a timeout, recoverTxns starts it again.
-func (k *maintenance) rescue(ctx context.Context, r Resolver, id txn.ID, rec txn.Recovery, ms []txn.Message) {
+func (k *maintenance) runRecovery(ctx context.Context, r Resolver, id txn.ID, rec txn.Recovery, ms []txn.Message) {
 	ctx, cancel := context.WithTimeout(ctx, k.g.host.cfg.RoundTrip.Extend(2*time.Second, 12))
 	defer cancel()
-	k.g.recovery.rescued.Add(1)
+	k.g.recovery.started.Add(1)
 	for !rec.Ended() && ctx.Err() == nil {
 		if len(ms) == 0 {
 			select {
@@ -554,7 +558,7 @@ func (k *maintenance) rescue(ctx context.Context, r Resolver, id txn.ID, rec txn
 				continue
 			}
 			k.g.recovery.note(m.Step, &a)
-			next = append(next, rec.Answer(m, a)...)
+			next = append(next, rec.HandleResponse(m, a)...)
 		}
 		ms = next
 	}

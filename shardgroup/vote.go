@@ -66,7 +66,7 @@ func (g *Group) BeginVotedSnapshot(v Vote, f fsm.Footprint) func(context.Context
 	if !g.IsLeader() {
 		return g.BeginSnapshot(0, f)
 	}
-	p := &pending{g: g, of: f, confirmation: g.confirmWith(v, nil)}
+	p := &pendingRead{g: g, of: f, confirmation: g.confirmWith(v, nil)}
 	return p.snapshot
 }
 

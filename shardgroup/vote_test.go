@@ -31,7 +31,7 @@ func TestVoteConfirms(t *testing.T) {
 	}
 	var batch ConfirmationBatch
 	batch.AddVote(placement.GroupID(1), vote)
-	wait := l.BeginUnchanged(&fsm.Seen{Since: l.Machine().Applied()}, &batch)
+	wait := l.BeginReadSetValidation(&fsm.ReadSet{Since: l.Machine().Applied()}, &batch)
 	batch.Send()
 	if unchanged, err := wait(ctxFor(t, time.Second)); !unchanged || err != nil {
 		t.Fatalf("a validation with a vote: %v, %v", unchanged, err)
@@ -41,7 +41,7 @@ func TestVoteConfirms(t *testing.T) {
 		r, err := c.leader(1, "n1").Propose(ctxFor(t, time.Second), write(api.OpPut, "a", raw(t, map[string]any{"v": 2})))
 		return err == nil && r.Wire.Error == nil
 	})
-	if unchanged, _ := l.BeginValidation()(ctxFor(t, 500*time.Millisecond), &fsm.Seen{Since: l.Machine().Applied()}); unchanged {
+	if unchanged, _ := l.BeginValidation()(ctxFor(t, 500*time.Millisecond), &fsm.ReadSet{Since: l.Machine().Applied()}); unchanged {
 		t.Error("a deposed leader has validated a read")
 	}
 	for name, v := range map[string]Vote{

@@ -117,19 +117,19 @@ func (w *watchdog) watch() {
 
 // oldest returns the disk operation that has waited longest, and its start.
 func (w *watchdog) oldest() (what string, since int64) {
-	look := func(name string, b *busy) {
+	consider := func(name string, b *busy) {
 		t := b.since.Load()
 		if t != 0 && (since == 0 || t < since) {
 			what, since = name, t
 		}
 	}
-	look("the disk probe", &w.probe)
+	consider("the disk probe", &w.probe)
 	for _, g := range w.h.Groups() {
-		look("the log of "+g.id.String(), &g.logs.busy)
-		look("the vote of "+g.id.String(), &g.stable.busy)
+		consider("the log of "+g.id.String(), &g.logs.busy)
+		consider("the vote of "+g.id.String(), &g.stable.busy)
 	}
 	if p := w.h.Placement(); p != nil {
-		look("the vote of placement", &p.stable.busy)
+		consider("the vote of placement", &p.stable.busy)
 	}
 	return what, since
 }
@@ -144,7 +144,7 @@ func (h *Host) watchSpace() {
 			return
 		case <-tick.C:
 			h.measureSpace()
-		case <-h.cfg.Spare.Given():
+		case <-h.cfg.Spare.Released():
 			h.measureSpace()
 		}
 	}
@@ -162,7 +162,7 @@ const refillAgain = 10 * time.Second
 // despite those free bytes, or "".
 func (h *Host) refill(free uint64) (why string) {
 	spare := h.cfg.Spare
-	if spare.Whole() {
+	if spare.IsComplete() {
 		return ""
 	}
 	if free < h.cfg.DiskReserve+spare.Missing() {
@@ -221,21 +221,21 @@ func (h *Host) measureSpace() {
 		h.log.Warn("entries of other nodes", "refused", critical, "free_bytes", free)
 	}
 	for _, g := range h.Groups() {
-		h.tellSpace(&g.replica)
+		h.reportSpace(&g.replica)
 	}
 	if p := h.Placement(); p != nil {
-		h.tellSpace(&p.replica)
+		h.reportSpace(&p.replica)
 	}
 }
 
 // errCritical is the error with which a follower rejects entries when its disk is almost out of space.
 var errCritical = fmt.Errorf("shardgroup: %w, and this node takes no entries until space is back", ErrDiskFull)
 
-func (h *Host) tellSpace(r *replica) {
+func (h *Host) reportSpace(r *replica) {
 	r.trans.SetFull(h.full.Load())
 	if h.critical.Load() {
-		r.trans.RefuseEntries(errCritical)
+		r.trans.RejectEntries(errCritical)
 	} else {
-		r.trans.RefuseEntries(nil)
+		r.trans.RejectEntries(nil)
 	}
 }

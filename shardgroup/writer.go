@@ -26,7 +26,7 @@ type writers struct {
 
 // wakeDueLocked wakes the writers that have an entry due, and sets the timer for the earliest time at which another
 // may be due.
-func (ws *writers) lookLocked(now time.Time) {
+func (ws *writers) wakeDueLocked(now time.Time) {
 	var wake time.Time
 	for _, w := range ws.all {
 		if w.sched.Due(now) {
@@ -40,17 +40,17 @@ func (ws *writers) lookLocked(now time.Time) {
 	}
 	ws.wake = wake
 	if ws.timer == nil {
-		ws.timer = time.AfterFunc(wake.Sub(now), ws.look)
+		ws.timer = time.AfterFunc(wake.Sub(now), ws.onTimer)
 	} else {
 		ws.timer.Reset(wake.Sub(now))
 	}
 }
 
-func (ws *writers) look() {
+func (ws *writers) onTimer() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	ws.wake = time.Time{}
-	ws.lookLocked(time.Now())
+	ws.wakeDueLocked(time.Now())
 }
 
 // writer connects a group's leader.Scheduler to raft. It serializes the scheduler's calls, submits its entries and
@@ -85,10 +85,10 @@ type writer struct {
 }
 
 // encodeError reports that an entry could not be encoded. Nothing was proposed.
-type refusedError struct{ err error }
+type encodeError struct{ err error }
 
-func (e *refusedError) Error() string { return "shardgroup: entry cannot be made: " + e.err.Error() }
-func (e *refusedError) Unwrap() error { return e.err }
+func (e *encodeError) Error() string { return "shardgroup: entry cannot be made: " + e.err.Error() }
+func (e *encodeError) Unwrap() error { return e.err }
 
 func (w *writer) init(g *Group) {
 	w.g, w.writers = g, &g.host.writers
@@ -100,11 +100,11 @@ func (w *writer) init(g *Group) {
 func (w *writer) step(change func(*leader.Scheduler)) {
 	w.mu.Lock()
 	change(w.sched)
-	told := w.sched.Outcomes()
-	w.lookLocked(time.Now())
+	outcomes := w.sched.Outcomes()
+	w.wakeDueLocked(time.Now())
 	w.mu.Unlock()
-	for i := range told {
-		told[i].Tell()
+	for i := range outcomes {
+		outcomes[i].Deliver()
 	}
 }
 
@@ -130,7 +130,7 @@ func (w *writer) run() {
 		data, err := fsm.AppendEntry(make([]byte, 0, size), commands)
 		clear(commands)
 		if err != nil {
-			w.ended(e, nil, &refusedError{err})
+			w.ended(e, nil, &encodeError{err})
 			continue
 		}
 		if mutant.On(mutant.AckBeforeCommit) {
@@ -139,13 +139,13 @@ func (w *writer) run() {
 		ended := w.ended
 		if w.g.host.cfg.Trace {
 			forget := w.g.logs.traced.watch(data, e)
-			ended = func(e *leader.Entry, answer any, err error) {
+			ended = func(e *leader.Entry, response any, err error) {
 				forget()
 				traceEntry(e, w.g.id, err)
-				w.ended(e, answer, err)
+				w.ended(e, response, err)
 			}
 		}
-		if !w.g.propose(data, e.Term, func(answer any, err error) { ended(e, answer, err) }) {
+		if !w.g.propose(data, e.Term, func(response any, err error) { ended(e, response, err) }) {
 			w.ended(e, nil, raft.ErrRaftShutdown)
 		}
 	}
@@ -160,30 +160,30 @@ func (w *writer) next() *leader.Entry {
 		if e := w.sched.Next(now, w.g.host.cfg.Clock.Now); e != nil {
 			return e
 		}
-		w.lookLocked(now)
+		w.wakeDueLocked(now)
 		w.cond.Wait()
 	}
 	return nil
 }
 
 // ended reports raft's outcome of an entry to the scheduler.
-func (w *writer) ended(e *leader.Entry, answer any, err error) {
-	results, ok := answer.([]fsm.Result)
-	var refused *refusedError
+func (w *writer) ended(e *leader.Entry, response any, err error) {
+	results, ok := response.([]fsm.Result)
+	var encodeErr *encodeError
 	w.step(func(s *leader.Scheduler) {
 		switch {
 		case err == nil && ok && len(results) == len(e.Proposals):
-			s.Land(e, time.Now(), results)
+			s.OnApplied(e, time.Now(), results)
 		case errors.Is(err, raft.ErrLeadershipTransferInProgress):
-			s.Return(e, time.Now(), w.g.proposalError(err), w.g.notLeader())
-		case errors.As(err, &refused):
-			s.Refuse(e, refused, w.g.notLeader())
-		case err == nil && answer == errVoid:
-			s.Refuse(e, w.g.notLeader(), w.g.notLeader())
+			s.Requeue(e, time.Now(), w.g.proposalError(err), w.g.notLeader())
+		case errors.As(err, &encodeErr):
+			s.OnRejected(e, encodeErr, w.g.notLeader())
+		case err == nil && response == errStaleTerm:
+			s.OnRejected(e, w.g.notLeader(), w.g.notLeader())
 		case err == nil: // the replica has halted
-			s.Lose(e, ErrOutcomeUnknown, w.g.notLeader())
+			s.OnUnknown(e, ErrOutcomeUnknown, w.g.notLeader())
 		default:
-			s.Lose(e, w.g.proposalError(err), w.g.notLeader())
+			s.OnUnknown(e, w.g.proposalError(err), w.g.notLeader())
 		}
 	})
 }
@@ -215,13 +215,13 @@ func (w *writer) stop() {
 // queue limits.
 func (w *writer) add(props []*leader.Proposal, essential bool) {
 	if !essential {
-		w.g.host.elastic.short.Add(1)
+		w.g.host.elastic.shortOps.Add(1)
 	}
 	taken, err := 0, error(nil)
 	w.step(func(s *leader.Scheduler) {
 		taken = s.Add(props, essential)
 		if taken < len(props) {
-			err = w.refusalLocked()
+			err = w.rejectionLocked()
 		}
 	})
 	for _, p := range props[taken:] {
@@ -230,7 +230,7 @@ func (w *writer) add(props []*leader.Proposal, essential bool) {
 }
 
 // rejectionLocked returns the error for a command that the scheduler did not accept.
-func (w *writer) refusalLocked() error {
+func (w *writer) rejectionLocked() error {
 	switch {
 	case w.stopped:
 		return w.g.stopError()
@@ -242,14 +242,14 @@ func (w *writer) refusalLocked() error {
 
 // closeTimestamp calls Scheduler.CloseTimestamp. The returned channel receives a value when the reader may proceed or
 // has failed. It is nil if the reader need not wait.
-func (w *writer) promise(ts hlc.Timestamp, keys []fsm.ReadKey) (<-chan error, error) {
+func (w *writer) closeTimestamp(ts hlc.Timestamp, keys []fsm.ReadKey) (<-chan error, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	done := make(chan error, 1)
-	switch landed, ok := w.sched.Promise(ts, keys, func(err error) { done <- err }); {
+	switch drained, ok := w.sched.CloseTimestamp(ts, keys, func(err error) { done <- err }); {
 	case !ok:
 		return nil, w.g.notLeader()
-	case landed:
+	case drained:
 		return nil, nil
 	}
 	return done, nil

@@ -51,7 +51,7 @@ func AppendPart(dst []byte, p *Part) []byte {
 		dst = field.AppendBytes(dst, w.ID)
 		dst = binary.AppendUvarint(dst, uint64(w.MaxBytes))
 		if p.Order.Inserts > 0 {
-			dst = binary.AppendUvarint(dst, uint64(w.Lead))
+			dst = binary.AppendUvarint(dst, uint64(w.CreatedOffset))
 		}
 		dst = binary.AppendUvarint(dst, uint64(len(w.Ops)))
 		for j := range w.Ops {
@@ -252,7 +252,7 @@ func AppendPartitions(dst []byte, ps []placement.PartitionID) []byte {
 	return dst
 }
 
-func (r *Reader) reads(room []Read) []Read {
+func (r *Reader) reads(buffer []Read) []Read {
 	many := r.takeMark(manyMark)
 	n := r.Count(1+1+8, MaxItems)
 	if many != (n > OldMaxItems) {
@@ -262,7 +262,7 @@ func (r *Reader) reads(room []Read) []Read {
 	if n == 0 {
 		return nil
 	}
-	reads := slices.Grow(room[:0], n)
+	reads := slices.Grow(buffer[:0], n)
 	for range n {
 		reads = append(reads, Read{Collection: placement.CollectionID(r.Uvarint32()), ID: r.Text(api.MaxIDBytes), At: r.Time()})
 	}
@@ -277,9 +277,9 @@ func (r *Reader) ranges() []Range {
 	ranges := make([]Range, 0, n)
 	for range n {
 		filter := r.filter()
-		group := r.share()
+		group := r.groupPartitions()
 		c := placement.CollectionID(r.Uvarint32())
-		if c == 0 && group == (Share{}) && filter == "" {
+		if c == 0 && group == (GroupPartitions{}) && filter == "" {
 			keys := Range{
 				Collection: placement.CollectionID(r.Uvarint32()), Index: placement.IndexID(r.Uvarint32()), Traits: r.U8(),
 				From: r.Text(MaxIndexKey), To: r.Text(MaxIndexKey), At: r.Time(),
@@ -312,12 +312,12 @@ func (r *Reader) filter() string {
 }
 
 // groupPartitions reads Range.Group, if it comes next.
-func (r *Reader) share() Share {
+func (r *Reader) groupPartitions() GroupPartitions {
 	if !bytes.HasPrefix(r.B, groupMark) {
-		return Share{}
+		return GroupPartitions{}
 	}
 	r.Take(len(groupMark))
-	s := Share{Epoch: placement.Epoch(r.Uvarint()), Partitions: r.Uvarint32()}
+	s := GroupPartitions{Epoch: placement.Epoch(r.Uvarint()), Partitions: r.Uvarint32()}
 	if s.Partitions == 0 {
 		r.Fail(errors.New("a range of a group without partitions"))
 	}
@@ -361,7 +361,7 @@ func (r *Reader) Part() (p Part) {
 	for range n {
 		w := Write{Collection: placement.CollectionID(r.Uvarint32()), ID: r.Text(api.MaxIDBytes), MaxBytes: r.Uvarint32()}
 		if p.Order.Inserts > 0 {
-			if w.Lead = r.Uvarint32(); w.Lead >= p.Order.Inserts {
+			if w.CreatedOffset = r.Uvarint32(); w.CreatedOffset >= p.Order.Inserts {
 				r.Fail(errors.New("a position outside the transaction's order"))
 			}
 		}

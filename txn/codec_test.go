@@ -55,16 +55,16 @@ type record interface {
 func records() map[string][2]record {
 	p := testPart()
 	return map[string][2]record{
-		"prepared": {&PreparedRecord{Home: 7, At: 100, Deadline: 200, Born: 10, Reads: p.Reads, Ranges: p.Ranges, Intents: []Intent{
-			{Collection: 1, ID: "a", Version: 3, Created: 5, Body: []byte{0x80}}, {Collection: 1, ID: "b", Nothing: true}, {Collection: 2, ID: "c", Version: 9, Deleted: true},
+		"prepared": {&PreparedRecord{CoordinatorPartition: 7, At: 100, Deadline: 200, FirstAttempt: 10, Reads: p.Reads, Ranges: p.Ranges, Intents: []Intent{
+			{Collection: 1, ID: "a", Version: 3, Created: 5, Body: []byte{0x80}}, {Collection: 1, ID: "b", LockOnly: true}, {Collection: 2, ID: "c", Version: 9, Deleted: true},
 		}}, &PreparedRecord{}},
-		"staged": {&PreparedRecord{Participants: []placement.PartitionID{3, 270}, Home: 7, At: 100, Deadline: 200, Born: 10, Intents: []Intent{
+		"staged": {&PreparedRecord{Participants: []placement.PartitionID{3, 270}, CoordinatorPartition: 7, At: 100, Deadline: 200, FirstAttempt: 10, Intents: []Intent{
 			{Collection: 1, ID: "a", Version: 3, Body: []byte{0x80}},
 		}}, &PreparedRecord{}},
-		"filter":    {&PreparedRecord{Ranges: []Range{{Collection: 1, Filter: "f"}, {Collection: 2, Filter: "g", Group: Share{Epoch: 5, Partitions: 3}}}}, &PreparedRecord{}},
-		"scan":      {&PreparedRecord{Ranges: []Range{{Collection: 2, At: 9, Group: Share{Epoch: 5, Partitions: 3}}}}, &PreparedRecord{}},
+		"filter":    {&PreparedRecord{Ranges: []Range{{Collection: 1, Filter: "f"}, {Collection: 2, Filter: "g", Group: GroupPartitions{Epoch: 5, Partitions: 3}}}}, &PreparedRecord{}},
+		"scan":      {&PreparedRecord{Ranges: []Range{{Collection: 2, At: 9, Group: GroupPartitions{Epoch: 5, Partitions: 3}}}}, &PreparedRecord{}},
 		"committed": {&CommittedRecord{At: 77, Participants: []placement.PartitionID{0, 270, 3}}, &CommittedRecord{}},
-		"tombstone": {&Tombstone{State: Refused}, &Tombstone{}},
+		"tombstone": {&Tombstone{State: VotedNo}, &Tombstone{}},
 	}
 }
 
@@ -121,15 +121,15 @@ func TestRecordHasOneEncoding(t *testing.T) {
 }
 
 func TestAnswer(t *testing.T) {
-	for _, a := range []Answer{
+	for _, a := range []Response{
 		{State: Committed, At: 9, Duplicate: true},
 		{State: Staged, At: 9, Participants: []placement.PartitionID{3, 270}},
 		{State: Aborted, At: 5, Duplicate: true, Write: []byte{1, 2, 3}},
 		{State: Aborted, Conflict: &Conflict{Code: api.CodeDuplicateValue, Detail: "a"}, Write: []byte{0}},
-		{State: Refused, Conflict: &Conflict{Code: api.CodeVersionConflict, Collection: 3, ID: "a", Range: true, Version: 4, Rival: testID, Detail: "why"}},
+		{State: VotedNo, Conflict: &Conflict{Code: api.CodeVersionConflict, Collection: 3, ID: "a", Range: true, Version: 4, Holder: testID, Detail: "why"}},
 	} {
 		b := a.Append(nil)
-		var got Answer
+		var got Response
 		r := NewReader(b)
 		got.Decode(&r)
 		if r.End() != nil || !reflect.DeepEqual(got, a) {
@@ -151,7 +151,7 @@ func FuzzRecords(f *testing.F) {
 	}
 	p := testPart()
 	f.Add(AppendPart(nil, &p))
-	for _, a := range []Answer{{State: Refused, Conflict: &Conflict{Rival: testID}}, {State: Staged, Participants: []placement.PartitionID{1}}} {
+	for _, a := range []Response{{State: VotedNo, Conflict: &Conflict{Holder: testID}}, {State: Staged, Participants: []placement.PartitionID{1}}} {
 		f.Add(a.Append(nil))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -165,7 +165,7 @@ func FuzzRecords(f *testing.F) {
 			t.Errorf("%x was read as %+v, which is written otherwise", b, p)
 		}
 		r = NewReader(b)
-		var a Answer
+		var a Response
 		a.Decode(&r)
 	})
 }
@@ -175,11 +175,11 @@ func TestLargeAndOrderedPart(t *testing.T) {
 	for reads := OldMaxItems; reads <= manyMark+1; reads++ {
 		p := Part{Reads: make([]Read, reads), Writes: []Write{{ID: "a", Ops: []Op{{Op: api.OpDelete}}}}}
 		if reads%2 == 0 {
-			p.Order, p.Writes[0].Lead = Order{Inserts: 3, After: 9}, 2
+			p.Order, p.Writes[0].CreatedOffset = Order{Inserts: 3, After: 9}, 2
 		}
 		b := AppendPart(nil, &p)
 		r := NewReader(b)
-		if got := r.Part(); r.End() != nil || len(b) > PartLen(&p) || len(got.Reads) != reads || got.Order != p.Order || got.Writes[0].Lead != p.Writes[0].Lead {
+		if got := r.Part(); r.End() != nil || len(b) > PartLen(&p) || len(got.Reads) != reads || got.Order != p.Order || got.Writes[0].CreatedOffset != p.Writes[0].CreatedOffset {
 			t.Errorf("%d reads: got %d and %+v: %v", reads, len(got.Reads), got.Order, r.Err())
 		}
 	}

@@ -22,7 +22,7 @@ const (
 	Forget                           // every participant has resolved: delete the record
 	Confirm                          // all participants of a staged transaction have prepared
 	Reject                           // a participant voted no: abort, even if staged
-	Ask                              // return the status; if undecided, commit only above At
+	PushTimestamp                    // return the status; if undecided, commit only above At
 	Poll                             // return the vote; if there is none, prepare only above At
 	Deny                             // return the vote; if there is none, never prepare
 )
@@ -53,7 +53,7 @@ type Message struct {
 // The commit timestamp is the largest prepare timestamp, so a participant that prepared above it was not part of the
 // commit, and must abort. That happens if a later attempt added the participant for an index that was created after
 // the commit.
-func (a Answer) Resolve(p placement.PartitionID, prepared hlc.Timestamp) Message {
+func (a Response) Resolve(p placement.PartitionID, prepared hlc.Timestamp) Message {
 	return Message{Step: Resolve, To: p, At: a.At, Commit: a.State == Committed && prepared <= a.At}
 }
 
@@ -63,10 +63,10 @@ func (m Message) String() string {
 
 // Spec describes the transaction that a Coordinator commits.
 type Spec struct {
-	ID           ID
-	Home         placement.PartitionID
-	Participants []placement.PartitionID // without the coordinator partition
-	Deadline     hlc.Timestamp
+	ID                   ID
+	CoordinatorPartition placement.PartitionID
+	Participants         []placement.PartitionID // without the coordinator partition
+	Deadline             hlc.Timestamp
 	// Ordered prepares the participants one at a time, in ascending order. A transaction that has lost several
 	// conflicts can then wait for locks without a deadlock.
 	Ordered bool
@@ -120,19 +120,19 @@ const (
 //
 // A Coordinator does no I/O. The caller sends the messages that Begin, HandleResponse and Tick return.
 type Coordinator struct {
-	spec    Spec
-	phase   phase
-	next    int                                     // with Spec.Ordered: the participant being prepared
-	votes   map[placement.PartitionID]hlc.Timestamp // the prepare timestamps of the yes votes
-	refused map[placement.PartitionID]struct{}      // these participants have nothing to resolve
-	left    map[placement.PartitionID]struct{}      // participants that have not acknowledged Resolve
-	lost    map[Message]struct{}                    // messages that Tick sends again
-	maxP    hlc.Timestamp
-	partial bool      // the list of participants may be incomplete, so Forget is not sent
-	inquiry *Inquiry  // set while aborting
-	why     *Conflict // the reason for a participant's no vote
-	outcome *Answer
-	decided Answer
+	spec        Spec
+	phase       phase
+	next        int                                     // with Spec.Ordered: the participant being prepared
+	votes       map[placement.PartitionID]hlc.Timestamp // the prepare timestamps of the yes votes
+	noVotes     map[placement.PartitionID]struct{}      // these participants have nothing to resolve
+	unresolved  map[placement.PartitionID]struct{}      // participants that have not acknowledged Resolve
+	lost        map[Message]struct{}                    // messages that Tick sends again
+	maxPrepared hlc.Timestamp
+	partial     bool            // the list of participants may be incomplete, so Forget is not sent
+	recovery    *StatusRecovery // set while aborting
+	conflict    *Conflict       // the reason for a participant's no vote
+	outcome     *Response
+	decided     Response
 }
 
 // NewCoordinator returns the coordinator of a transaction. If the coordinator partition is the only participant, the
@@ -140,7 +140,7 @@ type Coordinator struct {
 func NewCoordinator(s Spec) *Coordinator {
 	slices.Sort(s.Participants)
 	return &Coordinator{
-		spec: s, votes: map[placement.PartitionID]hlc.Timestamp{}, refused: map[placement.PartitionID]struct{}{},
+		spec: s, votes: map[placement.PartitionID]hlc.Timestamp{}, noVotes: map[placement.PartitionID]struct{}{},
 		lost: map[Message]struct{}{},
 	}
 }
@@ -153,7 +153,7 @@ func (c *Coordinator) Begin() []Message {
 	if c.spec.Ordered {
 		return []Message{{Step: Prepare, To: c.spec.Participants[0]}}
 	}
-	stage := Message{Step: Prepare, To: c.spec.Home}
+	stage := Message{Step: Prepare, To: c.spec.CoordinatorPartition}
 	switch {
 	case c.spec.Exclusive && !mutant.On(mutant.AttemptsMixed):
 		c.partial = true // until the vote shows that no other attempt was first
@@ -175,27 +175,27 @@ func (c *Coordinator) prepares() (out []Message) {
 func (c *Coordinator) parallel() bool { return c.spec.Parallel && !c.spec.Ordered }
 
 // HandleResponse processes the response to a message, and returns the messages to send next.
-func (c *Coordinator) Answer(m Message, a Answer) []Message {
+func (c *Coordinator) HandleResponse(m Message, a Response) []Message {
 	delete(c.lost, m)
 	switch m.Step {
 	case Prepare:
-		return c.vote(m.To, a)
+		return c.handleVote(m.To, a)
 	case Decide:
 		if c.phase == deciding {
-			return c.decision(m, a)
+			return c.handleDecision(m, a)
 		}
 	case AbortIfUndecided, Reject, Deny, Confirm:
 		switch {
 		case c.phase == aborting:
-			return c.asked(m, a)
+			return c.handleStatus(m, a)
 		case c.phase == confirming && m.Step == Confirm:
-			return c.decision(m, a)
+			return c.handleDecision(m, a)
 		}
 	case Resolve:
 		if c.phase != resolving {
 			return nil
 		}
-		delete(c.left, m.To)
+		delete(c.unresolved, m.To)
 		return c.resolved()
 	case Forget:
 		if c.phase == forgetting {
@@ -219,7 +219,7 @@ func (c *Coordinator) Tick(now hlc.Timestamp) []Message {
 		if m.Step == Resolve {
 			m = c.decided.Resolve(m.To, c.votes[m.To]) // the vote may have arrived meanwhile
 		}
-		if c.current(m) {
+		if c.isNeeded(m) {
 			out = append(out, m)
 		}
 	}
@@ -229,18 +229,18 @@ func (c *Coordinator) Tick(now hlc.Timestamp) []Message {
 }
 
 // isNeeded reports whether the current phase still waits for the response to a message.
-func (c *Coordinator) current(m Message) bool {
+func (c *Coordinator) isNeeded(m Message) bool {
 	switch m.Step {
 	case Prepare:
 		return c.phase == preparing && c.votes[m.To] == 0
 	case Decide:
 		return c.phase == deciding
 	case Confirm:
-		return c.phase == confirming || c.phase == aborting && c.inquiry.wants(m)
+		return c.phase == confirming || c.phase == aborting && c.recovery.isPending(m)
 	case AbortIfUndecided, Reject, Deny:
-		return c.phase == aborting && c.inquiry.wants(m)
+		return c.phase == aborting && c.recovery.isPending(m)
 	case Resolve:
-		_, left := c.left[m.To]
+		_, left := c.unresolved[m.To]
 		return c.phase == resolving && left
 	case Forget:
 		return c.phase == forgetting
@@ -249,9 +249,9 @@ func (c *Coordinator) current(m Message) bool {
 }
 
 // Outcome returns the result for the client, once it is known. That is before the protocol has ended.
-func (c *Coordinator) Outcome() (Answer, bool) {
+func (c *Coordinator) Outcome() (Response, bool) {
 	if c.outcome == nil {
-		return Answer{}, false
+		return Response{}, false
 	}
 	return *c.outcome, true
 }
@@ -259,30 +259,30 @@ func (c *Coordinator) Outcome() (Answer, bool) {
 // Ended reports whether no message is left to send.
 func (c *Coordinator) Ended() bool { return c.phase == ended }
 
-func (c *Coordinator) vote(p placement.PartitionID, a Answer) []Message {
+func (c *Coordinator) handleVote(p placement.PartitionID, a Response) []Message {
 	switch a.State {
-	case Refused:
-		c.refused[p] = struct{}{}
+	case VotedNo:
+		c.noVotes[p] = struct{}{}
 	case Prepared:
 		c.votes[p] = a.At
 	}
 	if c.phase != preparing {
 		return nil
 	}
-	if a.State == Refused {
+	if a.State == VotedNo {
 		// A no vote is final, so no coordinator can collect all yes votes.
-		c.outcome = &Answer{State: Aborted, Conflict: a.Conflict}
+		c.outcome = &Response{State: Aborted, Conflict: a.Conflict}
 	}
-	if p == c.spec.Home && a.Decided() {
-		return c.decision(Message{Step: Decide, To: p}, a)
+	if p == c.spec.CoordinatorPartition && a.Decided() {
+		return c.handleDecision(Message{Step: Decide, To: p}, a)
 	}
 	if a.State != Prepared || a.Duplicate && c.spec.FirstVotes && !mutant.On(mutant.ScanAttemptsMixed) {
-		c.why = a.Conflict
+		c.conflict = a.Conflict
 		// Without a no vote, another attempt or a recovery came first. The coordinator partition has the outcome.
 		return c.abort()
 	}
-	c.maxP = max(c.maxP, a.At)
-	if p == c.spec.Home {
+	c.maxPrepared = max(c.maxPrepared, a.At)
+	if p == c.spec.CoordinatorPartition {
 		c.partial = a.Duplicate // an earlier attempt staged it, perhaps with other participants
 	}
 	if c.spec.Ordered && p == c.spec.Participants[c.next] && c.next+1 < len(c.spec.Participants) {
@@ -290,25 +290,25 @@ func (c *Coordinator) vote(p placement.PartitionID, a Answer) []Message {
 		return []Message{{Step: Prepare, To: c.spec.Participants[c.next]}}
 	}
 	switch {
-	case c.spec.Exclusive && p == c.spec.Home && !mutant.On(mutant.AttemptsMixed):
+	case c.spec.Exclusive && p == c.spec.CoordinatorPartition && !mutant.On(mutant.AttemptsMixed):
 		if c.partial {
 			return c.abort()
 		}
 		return c.prepares()
-	case c.unvoted() > 0 && !mutant.On(mutant.DecidedEarly):
+	case c.missingVotes() > 0 && !mutant.On(mutant.DecidedEarly):
 		return nil
 	case c.parallel() && c.partial:
 		return c.abort() // the staged record lists the participants whose votes count
 	case c.parallel():
 		c.phase = confirming
-		c.outcome = &Answer{State: Committed, At: c.maxP}
-		return []Message{{Step: Confirm, To: c.spec.Home, At: c.maxP}}
+		c.outcome = &Response{State: Committed, At: c.maxPrepared}
+		return []Message{{Step: Confirm, To: c.spec.CoordinatorPartition, At: c.maxPrepared}}
 	}
 	return c.decide()
 }
 
 // missingVotes returns the number of yes votes that are still needed.
-func (c *Coordinator) unvoted() int {
+func (c *Coordinator) missingVotes() int {
 	n := len(c.spec.Participants) - len(c.votes)
 	if c.parallel() && !mutant.On(mutant.StageUncounted) {
 		n++
@@ -319,12 +319,12 @@ func (c *Coordinator) unvoted() int {
 func (c *Coordinator) decide() []Message {
 	c.phase = deciding
 	if mutant.On(mutant.CommitTooLow) {
-		c.maxP = 0
+		c.maxPrepared = 0
 	}
-	out := []Message{{Step: Decide, To: c.spec.Home, At: c.maxP}}
+	out := []Message{{Step: Decide, To: c.spec.CoordinatorPartition, At: c.maxPrepared}}
 	if mutant.On(mutant.ResolvedEarly) {
 		for p := range c.votes {
-			out = append(out, Message{Step: Resolve, To: p, At: c.maxP, Commit: true})
+			out = append(out, Message{Step: Resolve, To: p, At: c.maxPrepared, Commit: true})
 		}
 	}
 	return out
@@ -333,21 +333,21 @@ func (c *Coordinator) decide() []Message {
 func (c *Coordinator) abort() []Message {
 	clear(c.lost)
 	c.phase = aborting
-	c.inquiry = NewInquiry(c.spec.Home, true, 0)
-	c.inquiry.refused = c.parallel() && len(c.refused) > 0
-	return c.inquiry.Begin()
+	c.recovery = NewStatusRecovery(c.spec.CoordinatorPartition, true, 0)
+	c.recovery.sawNoVote = c.parallel() && len(c.noVotes) > 0
+	return c.recovery.Begin()
 }
 
 // handleStatus passes a response to the status recovery, and continues when that has the outcome.
-func (c *Coordinator) asked(m Message, a Answer) []Message {
+func (c *Coordinator) handleStatus(m Message, a Response) []Message {
 	if c.partial && a.State == Staged {
 		all := slices.Concat(c.spec.Participants, a.Participants)
 		slices.Sort(all)
 		c.spec.Participants, c.partial = slices.Compact(all), false
 	}
-	next := c.inquiry.Answer(m, a)
-	if o, known := c.inquiry.Outcome(); known {
-		return c.decision(m, o)
+	next := c.recovery.HandleResponse(m, a)
+	if o, known := c.recovery.Outcome(); known {
+		return c.handleDecision(m, o)
 	}
 	if len(next) == 1 && next[0] == m {
 		c.Lost(m) // retry on the next tick, not immediately
@@ -357,7 +357,7 @@ func (c *Coordinator) asked(m Message, a Answer) []Message {
 }
 
 // handleDecision processes the coordinator partition's decision, and returns the Resolve messages.
-func (c *Coordinator) decision(m Message, a Answer) []Message {
+func (c *Coordinator) handleDecision(m Message, a Response) []Message {
 	if !a.Decided() {
 		c.Lost(m) // still undecided; retry on the next tick
 		return nil
@@ -365,18 +365,18 @@ func (c *Coordinator) decision(m Message, a Answer) []Message {
 	c.decided = a
 	if c.outcome == nil {
 		if a.State == Aborted && a.Conflict == nil {
-			a.Conflict = c.why
+			a.Conflict = c.conflict
 		}
 		c.outcome = &a
 	}
 	c.phase = resolving
-	c.left = map[placement.PartitionID]struct{}{}
+	c.unresolved = map[placement.PartitionID]struct{}{}
 	var out []Message
 	for _, p := range c.spec.Participants {
-		if _, no := c.refused[p]; no && a.State != Committed {
+		if _, no := c.noVotes[p]; no && a.State != Committed {
 			continue // it holds no locks, and has stored a tombstone
 		}
-		c.left[p] = struct{}{}
+		c.unresolved[p] = struct{}{}
 		out = append(out, a.Resolve(p, c.votes[p]))
 	}
 	if len(out) == 0 {
@@ -387,7 +387,7 @@ func (c *Coordinator) decision(m Message, a Answer) []Message {
 
 // resolved returns Forget, or ends the protocol, once all participants have acknowledged Resolve.
 func (c *Coordinator) resolved() []Message {
-	if len(c.left) > 0 && !mutant.On(mutant.ForgottenEarly) {
+	if len(c.unresolved) > 0 && !mutant.On(mutant.ForgottenEarly) {
 		return nil
 	}
 	if c.decided.State != Committed || c.partial || len(c.spec.Participants) == 0 {
@@ -395,7 +395,7 @@ func (c *Coordinator) resolved() []Message {
 		return nil
 	}
 	c.phase = forgetting
-	return []Message{{Step: Forget, To: c.spec.Home}}
+	return []Message{{Step: Forget, To: c.spec.CoordinatorPartition}}
 }
 
 // Recovery finishes an abandoned transaction. It is a Coordinator that starts in a later phase, and never sends
@@ -405,23 +405,27 @@ type Recovery struct{ *Coordinator }
 // NewRecovery finishes a transaction that partition at has prepared or staged, with the prepare timestamp prepared.
 // It aborts the transaction unless that is committed, and resolves the partition. Only a staged record lists the
 // other participants; without one, the recovery does not send Forget.
-func NewRecovery(id ID, home, at placement.PartitionID, prepared hlc.Timestamp) (Recovery, []Message) {
-	s := Spec{ID: id, Home: home, Deadline: hlc.Max}
-	if at != home {
+func NewRecovery(id ID, coordinatorPartition, at placement.PartitionID, prepared hlc.Timestamp) (Recovery, []Message) {
+	s := Spec{ID: id, CoordinatorPartition: coordinatorPartition, Deadline: hlc.Max}
+	if at != coordinatorPartition {
 		s.Participants = []placement.PartitionID{at}
 	}
 	c := NewCoordinator(s)
 	c.partial, c.votes[at] = true, prepared
 	if mutant.On(mutant.AbortedAlone) {
-		return Recovery{c}, append(c.abort(), c.decision(Message{Step: AbortIfUndecided, To: home}, Answer{State: Aborted})...)[1:]
+		return Recovery{c}, append(c.abort(), c.handleDecision(Message{Step: AbortIfUndecided, To: coordinatorPartition}, Response{State: Aborted})...)[1:]
 	}
 	return Recovery{c}, c.abort()
 }
 
 // NewFinish finishes a transaction that the coordinator partition has recorded as committed. It resolves every
 // participant, and then deletes the record.
-func NewFinish(id ID, home placement.PartitionID, rec *CommittedRecord) (Recovery, []Message) {
-	c := NewCoordinator(Spec{ID: id, Home: home, Participants: slices.Clone(rec.Participants), Deadline: hlc.Max})
+func NewFinish(id ID, coordinatorPartition placement.PartitionID, rec *CommittedRecord) (Recovery, []Message) {
+	c := NewCoordinator(Spec{
+		ID: id, CoordinatorPartition: coordinatorPartition, Participants: slices.Clone(rec.Participants),
+		Deadline: hlc.Max,
+	})
 	c.phase = deciding
-	return Recovery{c}, c.decision(Message{Step: Decide, To: home}, Answer{State: Committed, At: rec.At})
+	decide := Message{Step: Decide, To: coordinatorPartition}
+	return Recovery{c}, c.handleDecision(decide, Response{State: Committed, At: rec.At})
 }

@@ -25,13 +25,13 @@ type Intent struct {
 	Collection placement.CollectionID
 	ID         string
 	// LockOnly means that the document neither exists nor will be written. The intent only locks its ID.
-	Nothing bool
-	Deleted bool
-	Event   bool // Op.Event
-	Version uint64
-	Created hlc.Timestamp // 0: the commit timestamp minus CreatedOffset
-	Lead    uint32        // as in Write
-	Body    []byte
+	LockOnly      bool
+	Deleted       bool
+	Event         bool // Op.Event
+	Version       uint64
+	Created       hlc.Timestamp // 0: the commit timestamp minus CreatedOffset
+	CreatedOffset uint32        // as in Write
+	Body          []byte
 	// Provenance is encoded; it is empty below cluster level 4.
 	Provenance []byte
 }
@@ -49,22 +49,22 @@ type PreparedRecord struct {
 	// Participants is set in a staged record. The transaction is committed when all of them have prepared.
 	Participants []placement.PartitionID
 
-	Home     placement.PartitionID
-	At       hlc.Timestamp // the prepare timestamp
-	Deadline hlc.Timestamp // by the wall clock; recovery begins after it
-	Born     hlc.Timestamp // the transaction's age, for the order of lock waits
-	By       audit.By      // Part.By
-	Reads    []Read        // shared locks
-	Ranges   []Range       // shared locks of ranges
-	Intents  []Intent      // exclusive locks
+	CoordinatorPartition placement.PartitionID
+	At                   hlc.Timestamp // the prepare timestamp
+	Deadline             hlc.Timestamp // by the wall clock; recovery begins after it
+	FirstAttempt         hlc.Timestamp // the transaction's age, for the order of lock waits
+	By                   audit.By      // Part.By
+	Reads                []Read        // shared locks
+	Ranges               []Range       // shared locks of ranges
+	Intents              []Intent      // exclusive locks
 }
 
 const (
-	intentNothing    = 1 << 0
-	intentDeleted    = 1 << 1
-	intentProvenance = 1 << 2
-	intentEvent      = 1 << 3
-	intentLead       = 1 << 4
+	intentLockOnly      = 1 << 0
+	intentDeleted       = 1 << 1
+	intentProvenance    = 1 << 2
+	intentEvent         = 1 << 3
+	intentCreatedOffset = 1 << 4
 )
 
 // Append appends the record.
@@ -74,8 +74,8 @@ func (p *PreparedRecord) Append(dst []byte) []byte {
 	} else {
 		dst = AppendPartitions(append(dst, stagedFormat), p.Participants)
 	}
-	dst = binary.AppendUvarint(dst, uint64(p.Home))
-	for _, t := range [...]hlc.Timestamp{p.At, p.Deadline, p.Born} {
+	dst = binary.AppendUvarint(dst, uint64(p.CoordinatorPartition))
+	for _, t := range [...]hlc.Timestamp{p.At, p.Deadline, p.FirstAttempt} {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t))
 	}
 	dst = appendMarked(dst, byMark, string(p.By))
@@ -85,8 +85,8 @@ func (p *PreparedRecord) Append(dst []byte) []byte {
 	for i := range p.Intents {
 		n := &p.Intents[i]
 		var flags byte
-		if n.Nothing {
-			flags |= intentNothing
+		if n.LockOnly {
+			flags |= intentLockOnly
 		}
 		if n.Deleted {
 			flags |= intentDeleted
@@ -97,8 +97,8 @@ func (p *PreparedRecord) Append(dst []byte) []byte {
 		if len(n.Provenance) > 0 {
 			flags |= intentProvenance
 		}
-		if n.Lead > 0 {
-			flags |= intentLead
+		if n.CreatedOffset > 0 {
+			flags |= intentCreatedOffset
 		}
 		dst = binary.AppendUvarint(dst, uint64(n.Collection))
 		dst = field.AppendBytes(dst, n.ID)
@@ -109,8 +109,8 @@ func (p *PreparedRecord) Append(dst []byte) []byte {
 		if len(n.Provenance) > 0 {
 			dst = field.AppendBytes(dst, n.Provenance)
 		}
-		if n.Lead > 0 {
-			dst = binary.AppendUvarint(dst, uint64(n.Lead))
+		if n.CreatedOffset > 0 {
+			dst = binary.AppendUvarint(dst, uint64(n.CreatedOffset))
 		}
 	}
 	return dst
@@ -128,26 +128,27 @@ func (p *PreparedRecord) Decode(b []byte) error {
 			return err
 		}
 	}
-	readRoom, intentRoom := p.Reads, p.Intents[:0]
+	readBuffer, intentBuffer := p.Reads, p.Intents[:0]
 	*p = PreparedRecord{}
 	if staged {
 		if p.Participants = r.Partitions(); len(p.Participants) == 0 {
 			r.Fail(errors.New("staged without participants"))
 		}
 	}
-	p.Home, p.At, p.Deadline, p.Born = placement.PartitionID(r.Uvarint32()), r.Time(), r.Time(), r.Time()
+	p.CoordinatorPartition = placement.PartitionID(r.Uvarint32())
+	p.At, p.Deadline, p.FirstAttempt = r.Time(), r.Time(), r.Time()
 	p.By = audit.By(r.marked(byMark, audit.MaxBy))
-	p.Reads = r.reads(readRoom)
+	p.Reads = r.reads(readBuffer)
 	p.Ranges = r.ranges()
 	if n := r.Count(1+1+1+1+8+1, MaxItems); n > 0 {
-		p.Intents = slices.Grow(intentRoom, n)
+		p.Intents = slices.Grow(intentBuffer, n)
 		for range n {
 			t := Intent{Collection: placement.CollectionID(r.Uvarint32()), ID: r.Text(api.MaxIDBytes)}
 			flags := r.U8()
-			if flags&^(intentNothing|intentDeleted|intentProvenance|intentEvent|intentLead) != 0 {
+			if flags&^(intentLockOnly|intentDeleted|intentProvenance|intentEvent|intentCreatedOffset) != 0 {
 				r.Stop(fmt.Errorf("intent with flags %#x: %w", flags, ErrNewer))
 			}
-			t.Nothing, t.Deleted, t.Event = flags&intentNothing != 0, flags&intentDeleted != 0, flags&intentEvent != 0
+			t.LockOnly, t.Deleted, t.Event = flags&intentLockOnly != 0, flags&intentDeleted != 0, flags&intentEvent != 0
 			t.Version, t.Created, t.Body = r.Uvarint(), r.Time(), r.Bytes(api.MaxFrameBytes)
 			if flags&intentProvenance != 0 {
 				t.Provenance = r.Bytes(MaxProvenance)
@@ -155,8 +156,8 @@ func (p *PreparedRecord) Decode(b []byte) error {
 					r.Fail(errors.New("an intent without its provenance"))
 				}
 			}
-			if flags&intentLead != 0 {
-				if t.Lead = r.Uvarint32(); t.Lead == 0 {
+			if flags&intentCreatedOffset != 0 {
+				if t.CreatedOffset = r.Uvarint32(); t.CreatedOffset == 0 {
 					r.Fail(errors.New("an intent without its lead"))
 				}
 			}
@@ -207,7 +208,7 @@ func (t *Tombstone) Decode(b []byte) error {
 		return err
 	}
 	t.State = State(r.U8())
-	if t.State != Refused && t.State != Done && t.State != Aborted {
+	if t.State != VotedNo && t.State != Done && t.State != Aborted {
 		r.Fail(fmt.Errorf("%s is no end", t.State))
 	}
 	return end(&r, "tombstone", b)
@@ -236,23 +237,23 @@ func end(r *Reader, what string, b []byte) error {
 //	  code u16 | collection uvarint | id | range u8 | version uvarint | holder 24 | detail |
 //	the result of a write, if there is one | participants, if Staged
 const (
-	answerDuplicate = 1 << 0
-	answerConflict  = 1 << 1
-	answerWrite     = 1 << 2
-	maxDetail       = 1 << 10
+	responseDuplicate = 1 << 0
+	responseConflict  = 1 << 1
+	responseWrite     = 1 << 2
+	maxDetail         = 1 << 10
 )
 
 // Append appends the response.
-func (a *Answer) Append(dst []byte) []byte {
+func (a *Response) Append(dst []byte) []byte {
 	var flags byte
 	if a.Duplicate {
-		flags |= answerDuplicate
+		flags |= responseDuplicate
 	}
 	if a.Conflict != nil {
-		flags |= answerConflict
+		flags |= responseConflict
 	}
 	if a.Write != nil {
-		flags |= answerWrite
+		flags |= responseWrite
 	}
 	dst = append(dst, recordFormat, byte(a.State), flags)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(a.At))
@@ -266,7 +267,7 @@ func (a *Answer) Append(dst []byte) []byte {
 			dst = append(dst, 0)
 		}
 		dst = binary.AppendUvarint(dst, c.Version)
-		dst = AppendID(dst, c.Rival)
+		dst = AppendID(dst, c.Holder)
 		dst = field.AppendBytes(dst, c.Detail[:min(len(c.Detail), maxDetail)])
 	}
 	if a.Write != nil {
@@ -279,22 +280,22 @@ func (a *Answer) Append(dst []byte) []byte {
 }
 
 // Decode reads one response from r. Others can follow it.
-func (a *Answer) Decode(r *Reader) {
-	*a = Answer{}
+func (a *Response) Decode(r *Reader) {
+	*a = Response{}
 	if f := r.U8(); f != recordFormat {
 		r.Fail(fmt.Errorf("answer of format %d", f))
 	}
 	a.State = State(r.U8())
 	flags := r.U8()
-	if a.State > Staged || flags&^(answerDuplicate|answerConflict|answerWrite) != 0 {
+	if a.State > Staged || flags&^(responseDuplicate|responseConflict|responseWrite) != 0 {
 		r.Fail(errors.New("unknown state or flags"))
 	}
-	a.Duplicate = flags&answerDuplicate != 0
+	a.Duplicate = flags&responseDuplicate != 0
 	a.At = r.Time()
-	if flags&answerConflict != 0 {
+	if flags&responseConflict != 0 {
 		a.Conflict = readConflict(r)
 	}
-	if flags&answerWrite != 0 {
+	if flags&responseWrite != 0 {
 		if a.Write = bytes.Clone(r.Bytes(api.MaxFrameBytes)); a.Write == nil {
 			r.Fail(errors.New("a write without an answer"))
 		}
@@ -307,6 +308,6 @@ func (a *Answer) Decode(r *Reader) {
 func readConflict(r *Reader) *Conflict {
 	c := &Conflict{Code: api.Code(uint16(r.U8())<<8 | uint16(r.U8()))}
 	c.Collection, c.ID = placement.CollectionID(r.Uvarint32()), string(r.Bytes(api.MaxIDBytes))
-	c.Range, c.Version, c.Rival, c.Detail = r.U8() == 1, r.Uvarint(), r.ID(), string(r.Bytes(maxDetail))
+	c.Range, c.Version, c.Holder, c.Detail = r.U8() == 1, r.Uvarint(), r.ID(), string(r.Bytes(maxDetail))
 	return c
 }

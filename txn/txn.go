@@ -76,7 +76,7 @@ type Range struct {
 
 	// Group, unless it is zero, extends a range of IDs to all partitions of the participant's shard group. It needs
 	// cluster level 5.
-	Group Share
+	Group GroupPartitions
 
 	// Filter, unless it is empty, narrows a range of IDs to the documents that satisfy it before or after a write.
 	// It has the language of a partial index of version 2, and needs cluster level 5.
@@ -87,7 +87,7 @@ type Range struct {
 const MaxFilterBytes = 4 << 10
 
 // GroupPartitions identifies the partitions that one placement map assigns to a shard group.
-type Share struct {
+type GroupPartitions struct {
 	Epoch      placement.Epoch
 	Partitions uint32 // their number
 }
@@ -125,7 +125,7 @@ type Write struct {
 	Ops        []Op
 	// CreatedOffset is how far the creation timestamp precedes the commit timestamp, if the write creates the
 	// document. It is below the Order.Inserts of its part, or 0.
-	Lead uint32
+	CreatedOffset uint32
 }
 
 // Order gives a transaction's inserts their positions in collections with insertion order. A position is a
@@ -153,7 +153,7 @@ type State uint8
 const (
 	None      State = iota // no record; in response to PushTimestamp: undecided
 	Prepared               // the participant voted yes; At is the prepare timestamp
-	Refused                // the participant voted no, which is final
+	VotedNo                // the participant voted no, which is final
 	Done                   // the participant has resolved its intents
 	Committed              // at the coordinator partition; At is the commit timestamp
 	Aborted                // at the coordinator partition; final
@@ -177,12 +177,12 @@ type Conflict struct {
 	ID         string // of the document, or the prefix of a range
 	Range      bool
 	Version    uint64 // the document's current version, if known
-	Rival      ID     // the transaction that holds the lock; zero if the document changed
+	Holder     ID     // the transaction that holds the lock; zero if the document changed
 	Detail     string
 }
 
 // Response is a state machine's result for a command of a transaction.
-type Answer struct {
+type Response struct {
 	State State
 	// At is the prepare timestamp of Prepared and Staged, the commit timestamp of
 	// Committed.
@@ -200,6 +200,6 @@ type Answer struct {
 }
 
 // Decided reports whether the response is a final decision of the coordinator partition.
-func (a Answer) Decided() bool {
+func (a Response) Decided() bool {
 	return a.State == Committed || a.State == Aborted || a.State == Expired
 }

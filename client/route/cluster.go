@@ -39,7 +39,7 @@ type Cluster struct {
 	opt   Options
 	clock *Clock
 	view  atomic.Pointer[View]     // nil until a topology has arrived
-	near  atomic.Pointer[vicinity] // nil: no node is known to be nearer than the others
+	near  atomic.Pointer[locality] // nil: no node is known to be nearer than the others
 
 	identity atomic.Pointer[identity] // stored with mu held
 
@@ -47,12 +47,12 @@ type Cluster struct {
 	stop context.CancelFunc
 	bg   sync.WaitGroup
 
-	changed signal // fired when a node's state or the view changes
-	turn    atomic.Uint32
-	counts  counters
-	life    lifetimes
+	changed   signal // fired when a node's state or the view changes
+	turn      atomic.Uint32
+	counts    counters
+	deadlines sharedDeadlines
 
-	refreshing flight
+	refreshing singleFlight
 
 	mu        sync.Mutex
 	closed    bool             // guarded by mu
@@ -88,15 +88,15 @@ func Open(ctx context.Context, opt Options) (*Cluster, error) {
 	wait := backoff{min: 50 * time.Millisecond, max: time.Second}
 	var before error
 	for {
-		err := c.seek(ctx)
+		err := c.bootstrap(ctx)
 		if err == nil {
 			break
 		}
-		if before != nil && errors.Is(err, errSilent) {
+		if before != nil && errors.Is(err, errNoResponse) {
 			err = before // the deadline interrupted this attempt, so report the previous one
 		}
 		before = err
-		if refusesForGood(err) {
+		if isPermanent(err) {
 			c.Close()
 			return nil, err
 		}
@@ -109,14 +109,14 @@ func Open(ctx context.Context, opt Options) (*Cluster, error) {
 	// cause.
 	_ = c.refresh(ctx, nil, 0)
 	c.start(c.watch)
-	c.start(c.explore)
+	c.start(c.measureLocality)
 	return c, nil
 }
 
 // isPermanent reports whether err is a server's rejection that a retry would get again.
-func refusesForGood(err error) bool {
-	var refusal *api.Error
-	return errors.As(err, &refusal) && judge(refusal.Code, false, false) == final
+func isPermanent(err error) bool {
+	var rejection *api.Error
+	return errors.As(err, &rejection) && classify(rejection.Code, false, false) == failFinal
 }
 
 // Close ends every connection and joins every goroutine. Requests in flight fail with ErrClosed.
@@ -126,7 +126,7 @@ func (c *Cluster) Close() {
 	c.mu.Unlock()
 	c.stop()
 	c.bg.Wait()
-	c.life.close()
+	c.deadlines.close()
 }
 
 // start runs f in a goroutine that Close joins. It returns false after Close.
@@ -157,7 +157,7 @@ func (c *Cluster) Counts() Counts {
 	defer c.mu.Unlock()
 	for _, n := range c.nodes {
 		out.Nodes++
-		if n.is() == nodeUp {
+		if n.currentState() == nodeUp {
 			out.Connected++
 		}
 	}
@@ -181,7 +181,7 @@ func (c *Cluster) open(ctx context.Context, addr string, keepAlive time.Duration
 		_ = conn.Close()
 		return nil, fmt.Errorf("%s: %w", addr, err)
 	}
-	if err := c.belongs(addr, &hello); err != nil {
+	if err := c.checkClusterID(addr, &hello); err != nil {
 		_ = conn.Close()
 		return nil, err
 	}
@@ -233,21 +233,21 @@ func (c *Cluster) Attach(ctx context.Context) (conn *wire.Conn, detach func(), e
 
 // checkClusterID rejects a node of another cluster. The first node that has a cluster ID determines the client's.
 // Until then, nodes without one are accepted, so that a cluster can be initialized; afterwards they are rejected.
-func (c *Cluster) belongs(addr string, hello *api.HelloReply) error {
+func (c *Cluster) checkClusterID(addr string, hello *api.HelloReply) error {
 	c.mu.Lock()
 	if c.devPort != 0 && hello.DevPort == c.devPort {
 		c.clusterID = cmp.Or(hello.ClusterID, c.clusterID)
 	}
 	known := c.clusterID
-	var bare []*node
+	var uninitialized []*node
 	if known == "" && hello.ClusterID != "" {
 		c.clusterID = hello.ClusterID
 		c.devPort = hello.DevPort
-		bare = slices.Collect(maps.Values(c.nodes))
+		uninitialized = slices.Collect(maps.Values(c.nodes))
 	}
 	c.mu.Unlock()
-	for _, n := range bare {
-		n.dropBare()
+	for _, n := range uninitialized {
+		n.dropUninitialized()
 	}
 	switch {
 	case known == "":
@@ -268,15 +268,15 @@ func (c *Cluster) knowsCluster() bool {
 
 // bootstrapGrace is how long bootstrap waits for the other addresses after the first response, to check that they
 // belong to the same cluster.
-const strayPatience = 100 * time.Millisecond
+const bootstrapGrace = 100 * time.Millisecond
 
 // errNoResponse is returned by bootstrap if its context ends before any address has responded.
-var errSilent = errors.New("no answer yet")
+var errNoResponse = errors.New("no answer yet")
 
 // bootstrap dials all configured addresses at once, and returns soon after the first node of a cluster responds.
 // Later connections are kept too. An address of another cluster is an error. Nodes without a cluster are sufficient
 // only if no address has one.
-func (c *Cluster) seek(ctx context.Context) error {
+func (c *Cluster) bootstrap(ctx context.Context) error {
 	results := make(chan error, len(c.opt.Addrs))
 	for _, a := range c.opt.Addrs {
 		ok := c.start(func() {
@@ -297,21 +297,21 @@ func (c *Cluster) seek(ctx context.Context) error {
 	for range c.opt.Addrs {
 		select {
 		case err := <-results:
-			if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.Code == api.CodeWrongCluster {
+			if rejection, ok := errors.AsType[*api.Error](err); ok && rejection.Code == api.CodeWrongCluster {
 				return err
 			}
 			if err == nil {
 				found = true
 			}
 			if found && enough == nil && c.knowsCluster() {
-				patience := time.NewTimer(strayPatience)
-				defer patience.Stop()
-				enough = patience.C
+				grace := time.NewTimer(bootstrapGrace)
+				defer grace.Stop()
+				enough = grace.C
 			}
 			if err == nil {
 				continue
 			}
-			if !refusesForGood(last) { // a permanent error is more useful than a timeout
+			if !isPermanent(last) { // a permanent error is more useful than a timeout
 				last = err
 			}
 			failed = append(failed, err.Error())
@@ -322,7 +322,7 @@ func (c *Cluster) seek(ctx context.Context) error {
 				return nil
 			}
 			if last == nil {
-				last = fmt.Errorf("%s: %w", strings.Join(c.opt.Addrs, ", "), errSilent)
+				last = fmt.Errorf("%s: %w", strings.Join(c.opt.Addrs, ", "), errNoResponse)
 			}
 			return last
 		case <-c.base.Done():
@@ -335,17 +335,17 @@ func (c *Cluster) seek(ctx context.Context) error {
 	if len(failed) == 1 {
 		return last
 	}
-	return &seekError{text: strings.Join(failed, "; "), last: last}
+	return &dialErrors{text: strings.Join(failed, "; "), last: last}
 }
 
 // dialErrors combines the errors of several addresses.
-type seekError struct {
+type dialErrors struct {
 	text string
 	last error
 }
 
-func (e *seekError) Error() string { return e.text }
-func (e *seekError) Unwrap() error { return e.last }
+func (e *dialErrors) Error() string { return e.text }
+func (e *dialErrors) Unwrap() error { return e.last }
 
 // adopt makes a connection that was opened by address the node's first link.
 func (c *Cluster) adopt(addr string, l *wire.Conn) {
@@ -371,14 +371,14 @@ func (c *Cluster) adopt(addr string, l *wire.Conn) {
 	}
 	c.mu.Unlock()
 	n.learn(addr)
-	n.keep(0, l)
+	n.startDialer(0, l)
 }
 
 // anyNode returns a node for a request that every node can serve. It picks connected nodes round-robin, skips avoid
 // if there is another, and waits if none is usable. Requests with the same nonzero affinity get the same node.
-func (c *Cluster) anyNode(ctx context.Context, not *node, affinity uint16) (*node, error) {
-	if v := c.vicinity(); v != nil && v.stretched && affinity == 0 {
-		if n := c.nearest(not); n != nil {
+func (c *Cluster) anyNode(ctx context.Context, avoid *node, affinity uint16) (*node, error) {
+	if v := c.locality(); v != nil && v.multiRegion && affinity == 0 {
+		if n := c.nearest(avoid); n != nil {
 			return n, nil
 		}
 	}
@@ -392,18 +392,18 @@ func (c *Cluster) anyNode(ctx context.Context, not *node, affinity uint16) (*nod
 		}
 		ups := 0
 		for _, n := range c.nodes {
-			if n.is() == nodeUp && n != not {
+			if n.currentState() == nodeUp && n != avoid {
 				ups++
 			}
 		}
 		for _, id := range c.sortedLocked() {
 			n := c.nodes[id]
 			switch {
-			case n == not:
+			case n == avoid:
 				if n.usable() {
 					spare = n
 				}
-			case n.is() == nodeUp:
+			case n.currentState() == nodeUp:
 				if ups > 0 && skip%ups == 0 {
 					up = n
 				}
@@ -455,7 +455,7 @@ func (c *Cluster) whyDown() error {
 	defer c.mu.Unlock()
 	var all []error
 	for _, id := range c.sortedLocked() {
-		if n := c.nodes[id]; n.is() == nodeDown {
+		if n := c.nodes[id]; n.currentState() == nodeDown {
 			if err := n.lastErr(); err != nil {
 				all = append(all, fmt.Errorf("%s: %w", id, err))
 			}
@@ -471,5 +471,5 @@ func (c *Cluster) whyDown() error {
 	for i, err := range all {
 		texts[i] = err.Error()
 	}
-	return &seekError{text: strings.Join(texts, "; "), last: all[0]}
+	return &dialErrors{text: strings.Join(texts, "; "), last: all[0]}
 }

@@ -54,29 +54,29 @@ type Streamer interface {
 }
 
 // requestState is the state of one request across its attempts.
-type try struct {
-	mutates  bool
-	attempts int
-	lost     bool // an attempt of this write may have been received, and has no response
-	faults   int  // internal errors and malformed responses
-	hops     int  // NotLeader rejections
-	losses   int  // attempts without a response
-	probes   int
+type requestState struct {
+	mutates   bool
+	attempts  int
+	lost      bool // an attempt of this write may have been received, and has no response
+	faults    int  // internal errors and malformed responses
+	redirects int  // NotLeader rejections
+	losses    int  // attempts without a response
+	probes    int
 	// leaderless reports that the last attempt failed because it did not reach a leader.
-	leaderless bool
-	bare       int // rejections by nodes without a cluster
-	token      uint64
-	group      *group
-	last       *node // target of the last attempt
-	not        *node // failed last: prefer another
-	refusal    *api.Error
-	err        error
-	start      time.Time
-	wait       backoff
+	leaderless    bool
+	uninitialized int // rejections by nodes without a cluster
+	token         uint64
+	group         *group
+	last          *node // target of the last attempt
+	avoid         *node // failed last: prefer another
+	rejection     *api.Error
+	err           error
+	start         time.Time
+	wait          backoff
 }
 
 // release lets another request probe for the leader.
-func (t *try) release() {
+func (t *requestState) release() {
 	if t.token != 0 {
 		t.group.release(t.token)
 		t.token = 0
@@ -88,7 +88,7 @@ const responseMargin = 100 * time.Millisecond
 
 // tooLate reports whether a request should not be sent any more. A write that is certainly not applied keeps a margin, of
 // at most a tenth of the time spent: an attempt that is in flight at the deadline would make its outcome unknown.
-func (t *try) tooLate(ctx context.Context) bool {
+func (t *requestState) tooLate(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return false
@@ -101,7 +101,7 @@ func (t *try) tooLate(ctx context.Context) bool {
 }
 
 // target is the destination of an attempt.
-type place struct {
+type target struct {
 	node   *node
 	group  *group // nil: any node
 	epoch  uint64
@@ -117,7 +117,7 @@ const maxPooled = 1 << 20
 // of a write must carry the same request ID in every attempt.
 func (c *Cluster) Do(ctx context.Context, kind api.Kind, mode Mode, x Exchange) error {
 	c.counts.requests.Add(1)
-	t := try{
+	t := requestState{
 		mutates: mode != Read, lost: mode == Repeat, start: time.Now(),
 		wait: backoff{min: 4 * time.Millisecond, max: 100 * time.Millisecond},
 	}
@@ -129,12 +129,12 @@ func (c *Cluster) Do(ctx context.Context, kind api.Kind, mode Mode, x Exchange) 
 	return c.failure(err, &t)
 }
 
-func (c *Cluster) do(ctx context.Context, kind api.Kind, x Exchange, t *try) error {
-	looking, stop := c.patient(ctx)
+func (c *Cluster) do(ctx context.Context, kind api.Kind, x Exchange, t *requestState) error {
+	retryCtx, stop := c.withRetryDeadline(ctx)
 	defer func() { stop() }()
 	who := c.identity.Load()
 	for first := true; ; first = false {
-		p, err := c.pick(looking, x, t)
+		p, err := c.pick(retryCtx, x, t)
 		if err != nil {
 			if e, ok := errors.AsType[*api.Error](err); ok {
 				return t.rejected(e)
@@ -146,31 +146,31 @@ func (c *Cluster) do(ctx context.Context, kind api.Kind, x Exchange, t *try) err
 			return c.await(ctx, nil, nil, 0)
 		}
 		t.last = p.node
-		l, err := p.node.pick(looking)
+		l, err := p.node.pick(retryCtx)
 		if c.identity.Load() != who {
 			return t.rejected(api.Refuse(api.CodeNotLoggedIn, "%v during the request", errLoginChanged))
 		}
 		if err == nil {
 			err = c.attempt(ctx, kind, l, p, x, t)
 		}
-		pause, err := c.settle(ctx, p, err, t)
+		pause, err := c.handleResult(ctx, p, err, t)
 		if err != nil || pause < 0 {
 			return err
 		}
 		if first { // the first attempt may have run long: restart the retry deadline
 			stop()
-			looking, stop = c.patient(ctx)
+			retryCtx, stop = c.withRetryDeadline(ctx)
 		}
 		if t.token != 0 && pause > 0 {
 			if t.leaderless {
 				// Probes follow the group's backoff, however long this request has been retried.
-				pause = t.group.pace()
+				pause = t.group.probeDelay()
 			} else {
 				t.release()
 			}
 		}
 		if pause > 0 {
-			if err := c.sleep(looking, pause); err != nil {
+			if err := c.sleep(retryCtx, pause); err != nil {
 				return err
 			}
 		}
@@ -179,7 +179,7 @@ func (c *Cluster) do(ctx context.Context, kind api.Kind, x Exchange, t *try) err
 
 // withRetryDeadline returns the context that limits retries: ctx if it has a deadline, and otherwise one with the
 // timeout Options.Patience.
-func (c *Cluster) patient(ctx context.Context) (context.Context, context.CancelFunc) {
+func (c *Cluster) withRetryDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok || c.opt.Patience <= 0 {
 		return ctx, func() {}
 	}
@@ -187,19 +187,21 @@ func (c *Cluster) patient(ctx context.Context) (context.Context, context.CancelF
 }
 
 // attempt sends the request once, and decodes the response.
-func (c *Cluster) attempt(ctx context.Context, kind api.Kind, l *wire.Conn, p place, x Exchange, t *try) error {
+func (c *Cluster) attempt(
+	ctx context.Context, kind api.Kind, l *wire.Conn, p target, x Exchange, t *requestState,
+) error {
 	p.node.busy.Add(1)
 	buf := buffers.Get().(*[]byte)
 	*buf = x.Append((*buf)[:0], p.epoch, p.direct)
 	t.attempts++
 	c.counts.attempts.Add(1)
-	var answer []byte
+	var response []byte
 	var err error
 	if s, ok := x.(Streamer); ok {
 		s.Begin()
 		err = l.Stream(ctx, kind, *buf, s.Part)
 	} else {
-		answer, err = l.Call(ctx, kind, *buf)
+		response, err = l.Call(ctx, kind, *buf)
 	}
 	if cap(*buf) <= maxPooled {
 		buffers.Put(buf)
@@ -208,54 +210,55 @@ func (c *Cluster) attempt(ctx context.Context, kind api.Kind, l *wire.Conn, p pl
 	if err != nil {
 		return err
 	}
-	return x.Read(answer, t.lost)
+	return x.Read(response, t.lost)
 }
 
 // handleResult decides what follows an attempt. A negative pause ends the request, with the returned error. Otherwise
 // the request is retried after the pause.
-func (c *Cluster) settle(ctx context.Context, p place, err error, t *try) (time.Duration, error) {
+func (c *Cluster) handleResult(ctx context.Context, p target, err error, t *requestState) (time.Duration, error) {
 	if err == nil {
 		if p.group != nil {
-			p.group.found(p.node, p.direct)
+			p.group.markReachable(p.node, p.direct)
 		}
 		return -1, nil
 	}
 	t.leaderless = false
-	refusal, refused := err.(*api.Error) // a rejection is never wrapped; a wrapped one is a decoding error
-	if !refused {
-		return c.unanswered(ctx, p, err, t)
+	rejection, rejected := err.(*api.Error) // a rejection is never wrapped; a wrapped one is a decoding error
+	if !rejected {
+		return c.handleNoResponse(ctx, p, err, t)
 	}
-	c.clock.Observe(refusal.Now)
-	t.refusal, t.err, t.not = refusal, nil, nil
-	switch judge(refusal.Code, t.mutates, t.lost) {
-	case final:
+	c.clock.Observe(rejection.Now)
+	t.rejection, t.err, t.avoid = rejection, nil, nil
+	switch classify(rejection.Code, t.mutates, t.lost) {
+	case failFinal:
 		// Only a group's leader returns these errors about a document.
-		if p.group != nil && p.direct && Decisive(refusal.Code) && refusal.Code >= api.CodeNotFound {
-			p.group.found(p.node, true)
+		if p.group != nil && p.direct && Decisive(rejection.Code) && rejection.Code >= api.CodeNotFound {
+			p.group.markReachable(p.node, true)
 		}
 		return -1, errFinal
-	case unknown:
+	case failUnknown:
 		return -1, errUnknown
-	case doubt:
+	case retryAmbiguous:
 		t.lost = t.mutates
 	}
-	switch refusal.Code {
+	switch rejection.Code {
 	case api.CodeNotLeader:
-		t.not, t.leaderless = p.node, true
+		t.avoid, t.leaderless = p.node, true
 		if p.group != nil {
-			p.group.refused(p.node, refusal.Leader)
+			p.group.markNotLeader(p.node, rejection.Leader)
 		}
 		// A newer map may have other groups and nodes, and the watch is slow while maps change often.
-		if v := c.view.Load(); v != nil && v.Topology.Epoch < refusal.Epoch {
-			c.hurry(ctx, p.node, refusal.Epoch)
+		if v := c.view.Load(); v != nil && v.Topology.Epoch < rejection.Epoch {
+			c.refreshShared(ctx, p.node, rejection.Epoch)
 		}
-		if t.hops++; refusal.Leader != "" && refusal.Leader != p.node.id && t.hops%3 != 0 && c.known(refusal.Leader) {
+		if t.redirects++; rejection.Leader != "" && rejection.Leader != p.node.id && t.redirects%3 != 0 &&
+			c.known(rejection.Leader) {
 			return 0, nil
 		}
 	case api.CodeStaleEpoch:
 		t.release()
-		if v := c.view.Load(); v == nil || v.Topology.Epoch <= max(p.epoch, refusal.Epoch) {
-			c.hurry(ctx, p.node, max(refusal.Epoch, p.epoch))
+		if v := c.view.Load(); v == nil || v.Topology.Epoch <= max(p.epoch, rejection.Epoch) {
+			c.refreshShared(ctx, p.node, max(rejection.Epoch, p.epoch))
 			if v := c.view.Load(); v != nil && v.Topology.Epoch > p.epoch {
 				return 0, nil
 			}
@@ -263,18 +266,18 @@ func (c *Cluster) settle(ctx context.Context, p place, err error, t *try) (time.
 			return 0, nil
 		}
 	case api.CodeUnavailable, api.CodeOutcomeUnknown, api.CodeShuttingDown:
-		t.not, t.leaderless = p.node, true
+		t.avoid, t.leaderless = p.node, true
 		if p.group != nil {
-			p.group.refused(p.node, refusal.Leader)
+			p.group.markNotLeader(p.node, rejection.Leader)
 		}
 	case api.CodeNotInitialised:
-		t.not = p.node
+		t.avoid = p.node
 		// One node without a cluster may be new. If all are without one, retries cannot help.
-		if t.bare++; c.view.Load() == nil && t.bare > c.nodeCount() {
+		if t.uninitialized++; c.view.Load() == nil && t.uninitialized > c.nodeCount() {
 			return -1, errFinal
 		}
 	case api.CodeInternal:
-		t.not = p.node
+		t.avoid = p.node
 		if t.faults++; t.faults >= internalTries {
 			if t.lost {
 				return -1, errUnknown
@@ -285,18 +288,18 @@ func (c *Cluster) settle(ctx context.Context, p place, err error, t *try) (time.
 		return -1, errFinal
 	}
 	pause := t.wait.next()
-	if advice := time.Duration(refusal.RetryAfterMillis) * time.Millisecond; advice > pause {
+	if advice := time.Duration(rejection.RetryAfterMillis) * time.Millisecond; advice > pause {
 		pause = min(advice, time.Second)
 	}
 	return pause, nil
 }
 
 // handleNoResponse is handleResult for an attempt without a readable response.
-func (c *Cluster) unanswered(ctx context.Context, p place, err error, t *try) (time.Duration, error) {
+func (c *Cluster) handleNoResponse(ctx context.Context, p target, err error, t *requestState) (time.Duration, error) {
 	if errors.Is(err, ErrClosed) {
 		return -1, err
 	}
-	if _, ok := errors.AsType[*badAnswer](err); ok {
+	if _, ok := errors.AsType[*responseError](err); ok {
 		t.lost, t.err = t.mutates, err
 		if t.faults++; t.faults >= internalTries {
 			return -1, errGarbled
@@ -318,15 +321,15 @@ func (c *Cluster) unanswered(ctx context.Context, p place, err error, t *try) (t
 			err = why
 		}
 	}
-	t.err, t.not, t.leaderless = err, p.node, true
+	t.err, t.avoid, t.leaderless = err, p.node, true
 	// The first failure may concern only the connection, so retry the same node at once. If the node is down, its
 	// dialer finds that out.
 	if t.losses++; t.losses == 1 && !down && p.node.usable() {
-		t.not = nil
+		t.avoid = nil
 		return 0, nil
 	}
 	if p.group != nil {
-		p.group.refused(p.node, "")
+		p.group.markNotLeader(p.node, "")
 	}
 	if t.losses <= 2 {
 		return 0, nil
@@ -341,9 +344,9 @@ var (
 )
 
 // failure builds the Failure of a request that has ended.
-func (c *Cluster) failure(err error, t *try) *Failure {
+func (c *Cluster) failure(err error, t *requestState) *Failure {
 	f := &Failure{
-		Refusal: t.refusal, Err: t.err, Unknown: t.lost,
+		Refusal: t.rejection, Err: t.err, Unknown: t.lost,
 		Attempts: t.attempts, Took: time.Since(t.start),
 	}
 	if t.last != nil {
@@ -375,12 +378,12 @@ func (c *Cluster) failure(err error, t *try) *Failure {
 }
 
 // pick chooses the target of the next attempt, and waits while there is none.
-func (c *Cluster) pick(ctx context.Context, x Exchange, t *try) (place, error) {
+func (c *Cluster) pick(ctx context.Context, x Exchange, t *requestState) (target, error) {
 	if err := ctx.Err(); err != nil {
-		return place{}, err
+		return target{}, err
 	}
 	if c.base.Err() != nil {
-		return place{}, ErrClosed
+		return target{}, ErrClosed
 	}
 	v := c.view.Load()
 	if v != nil {
@@ -389,12 +392,12 @@ func (c *Cluster) pick(ctx context.Context, x Exchange, t *try) (place, error) {
 		}
 		nearby, _ := x.(Nearby)
 		if nearby != nil && nearby.Nearby() {
-			if n := c.nearest(t.not); n != nil {
-				return place{node: n}, nil
+			if n := c.nearest(t.avoid); n != nil {
+				return target{node: n}, nil
 			}
 		} else if w, ok := x.(Wide); ok && w.Wide() {
-			if n := v.centre(); n != nil && n != t.not && n.usable() {
-				return place{node: n}, nil
+			if n := v.majorityLeader(); n != nil && n != t.avoid && n.usable() {
+				return target{node: n}, nil
 			}
 		}
 	}
@@ -402,15 +405,15 @@ func (c *Cluster) pick(ctx context.Context, x Exchange, t *try) (place, error) {
 	if a, ok := x.(interface{ Affinity() uint16 }); ok {
 		affinity = a.Affinity()
 	}
-	n, err := c.anyNode(ctx, t.not, affinity)
-	return place{node: n}, err
+	n, err := c.anyNode(ctx, t.avoid, affinity)
+	return target{node: n}, err
 }
 
-func (c *Cluster) pickGroup(ctx context.Context, v *View, g *group, x Exchange, t *try) (place, error) {
+func (c *Cluster) pickGroup(ctx context.Context, v *View, g *group, x Exchange, t *requestState) (target, error) {
 	if t.group != g {
 		t.release()
 	}
-	p := place{group: g, epoch: v.Topology.Epoch}
+	p := target{group: g, epoch: v.Topology.Epoch}
 	for {
 		if w := g.route(); w != nil {
 			t.release()
@@ -420,7 +423,7 @@ func (c *Cluster) pickGroup(ctx context.Context, v *View, g *group, x Exchange, 
 		wake, changed := g.wake.wait(), c.changed.wait()
 		if t.token = g.probe(t.token); t.token != 0 {
 			t.group = g
-			if p.node, p.direct = g.candidate(v, t.not, t.probes); p.node != nil {
+			if p.node, p.direct = g.candidate(v, t.avoid, t.probes); p.node != nil {
 				t.probes++
 				if !p.direct {
 					// The node may hold the request until there is a leader, so let other requests probe.
@@ -436,7 +439,7 @@ func (c *Cluster) pickGroup(ctx context.Context, v *View, g *group, x Exchange, 
 			if err := c.await(ctx, changed, changed, 0); err != nil {
 				return p, err
 			}
-		} else if err := c.await(ctx, wake, changed, probePatience/2); err != nil {
+		} else if err := c.await(ctx, wake, changed, probeTimeout/2); err != nil {
 			return p, err
 		}
 		// The topology may have moved the partition meanwhile.

@@ -9,18 +9,18 @@ import (
 
 const (
 	// probeTimeout is how long one probe may take before another request probes too.
-	probePatience = 200 * time.Millisecond
+	probeTimeout = 200 * time.Millisecond
 	// forwardingPeriod is how long requests go through a forwarding replica, in place of a leader that this client
 	// cannot reach, before the client probes for the leader again.
-	detour = time.Second
+	forwardingPeriod = time.Second
 	// forwardingDelay is how long a group must have been without a known leader before a replica is asked to forward.
 	// Until then, the leader has more likely failed than become unreachable for this client alone, and probing the
 	// replicas detects the end of the election sooner.
-	detourAfter = 1500 * time.Millisecond
+	forwardingDelay = 1500 * time.Millisecond
 )
 
 // leaderRoute is the node through which a group is reached.
-type way struct {
+type leaderRoute struct {
 	node   *node
 	direct bool      // node is the leader; otherwise it forwards
 	until  time.Time // when a forwarding route expires
@@ -29,21 +29,21 @@ type way struct {
 // group caches the leader of a shard group. While that is unknown, one request at a time probes the replicas, and the
 // others wait for the result.
 type group struct {
-	id  uint32
-	hot atomic.Pointer[way] // nil: probe for the leader
+	id      uint32
+	current atomic.Pointer[leaderRoute] // nil: probe for the leader
 
-	mu       sync.Mutex
-	replicas []string
-	hint     string // reported as the leader, and not yet confirmed by a response
-	term     uint64 // of the last hint from a topology
-	prober   uint64 // token of the probe in flight; 0: there is none
-	since    time.Time
-	probers  uint64 // tokens given out
-	turn     int    // next replica to try
-	looking  backoff
-	lost     time.Time // when the leader was lost; zero: there is one
-	detoured time.Time // of the last request to forward; zero after a response
-	wake     signal
+	mu           sync.Mutex
+	replicas     []string
+	hint         string // reported as the leader, and not yet confirmed by a response
+	term         uint64 // of the last hint from a topology
+	prober       uint64 // token of the probe in flight; 0: there is none
+	since        time.Time
+	probers      uint64 // tokens given out
+	turn         int    // next replica to try
+	probeBackoff backoff
+	leaderLostAt time.Time // when the leader was lost; zero: there is one
+	forwardedAt  time.Time // of the last request to forward; zero after a response
+	wake         signal
 }
 
 func (g *group) setReplicas(ids []string) {
@@ -53,8 +53,8 @@ func (g *group) setReplicas(ids []string) {
 }
 
 // route returns the cached route if it is still usable, and otherwise nil.
-func (g *group) route() *way {
-	w := g.hot.Load()
+func (g *group) route() *leaderRoute {
+	w := g.current.Load()
 	if w == nil || !w.node.usable() {
 		return nil
 	}
@@ -76,16 +76,16 @@ func (g *group) leader() string {
 
 // applyHint records the leader that a topology names. A response is more reliable, so the hint counts only if no
 // leader is known or its term is newer.
-func (g *group) told(leader string, term uint64) {
+func (g *group) applyHint(leader string, term uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	w := g.hot.Load()
+	w := g.current.Load()
 	known := w != nil && w.direct
 	if term > g.term || (!known && g.hint == "" && g.term == 0) {
 		g.term = term
 		g.hint = leader
 		if known && w.node.id != leader {
-			g.hot.CompareAndSwap(w, nil)
+			g.current.CompareAndSwap(w, nil)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func (g *group) probe(token uint64) uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	if g.prober != 0 && g.prober != token && now.Sub(g.since) < probePatience {
+	if g.prober != 0 && g.prober != token && now.Sub(g.since) < probeTimeout {
 		return 0
 	}
 	if g.prober != token || token == 0 {
@@ -125,26 +125,26 @@ func (g *group) release(token uint64) {
 
 // probeDelay returns the delay before the next probe. An election takes some hundred milliseconds, during which every
 // client probes.
-func (g *group) pace() time.Duration {
+func (g *group) probeDelay() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.looking.min, g.looking.max = 4*time.Millisecond, 80*time.Millisecond
-	return g.looking.next()
+	g.probeBackoff.min, g.probeBackoff.max = 4*time.Millisecond, 80*time.Millisecond
+	return g.probeBackoff.next()
 }
 
 // candidate returns the next node to probe: the hint, and then the replicas round-robin. It skips nodes that are
 // down, and avoid if there is another. The second result is false if the node should forward the request. That
 // applies to every second probe after forwardingDelay, and to one at a time, because a server may hold such a request
 // for long.
-func (g *group) candidate(v *View, not *node, probes int) (*node, bool) {
+func (g *group) candidate(v *View, avoid *node, probes int) (*node, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	if g.lost.IsZero() {
-		g.lost = now
+	if g.leaderLostAt.IsZero() {
+		g.leaderLostAt = now
 	}
-	direct := probes%2 == 0 || now.Sub(g.lost) < detourAfter || now.Sub(g.detoured) < detour
-	if n := v.nodes[g.hint]; n != nil && n != not && n.usable() && direct {
+	direct := probes%2 == 0 || now.Sub(g.leaderLostAt) < forwardingDelay || now.Sub(g.forwardedAt) < forwardingPeriod
+	if n := v.nodes[g.hint]; n != nil && n != avoid && n.usable() && direct {
 		return n, true
 	}
 	var spare *node
@@ -154,7 +154,7 @@ func (g *group) candidate(v *View, not *node, probes int) (*node, bool) {
 		if n == nil || !n.usable() {
 			continue
 		}
-		if n != not {
+		if n != avoid {
 			spare = n
 			break
 		}
@@ -162,7 +162,7 @@ func (g *group) candidate(v *View, not *node, probes int) (*node, bool) {
 	}
 	if spare != nil {
 		if !direct {
-			g.detoured = now
+			g.forwardedAt = now
 		}
 		return spare, direct
 	}
@@ -176,35 +176,35 @@ func (g *group) candidate(v *View, not *node, probes int) (*node, bool) {
 }
 
 // markReachable records that n has served a request for the group.
-func (g *group) found(n *node, direct bool) {
-	w := g.hot.Load()
+func (g *group) markReachable(n *node, direct bool) {
+	w := g.current.Load()
 	if w != nil && w.node == n && w.direct == direct && (direct || time.Now().Before(w.until)) {
 		return
 	}
 	if w != nil && w.direct && !direct && w.node.usable() {
 		return
 	}
-	next := &way{node: n, direct: direct}
+	next := &leaderRoute{node: n, direct: direct}
 	if !direct {
-		next.until = time.Now().Add(detour)
+		next.until = time.Now().Add(forwardingPeriod)
 	}
 	g.mu.Lock()
-	g.hot.Store(next)
-	g.looking.reset()
-	g.detoured = time.Time{}
+	g.current.Store(next)
+	g.probeBackoff.reset()
+	g.forwardedAt = time.Time{}
 	if direct {
-		g.hint, g.lost = n.id, time.Time{}
+		g.hint, g.leaderLostAt = n.id, time.Time{}
 	}
 	g.mu.Unlock()
 	g.wake.fire()
 }
 
 // markNotLeader records that n is not the leader. hint is the leader that it named, if any.
-func (g *group) refused(n *node, hint string) {
+func (g *group) markNotLeader(n *node, hint string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if w := g.hot.Load(); w != nil && w.node == n {
-		g.hot.CompareAndSwap(w, nil)
+	if w := g.current.Load(); w != nil && w.node == n {
+		g.current.CompareAndSwap(w, nil)
 	}
 	switch {
 	case hint != "" && hint != n.id:

@@ -71,8 +71,8 @@ func (c *Cluster) rejection() error {
 }
 
 // rejected ends a request with an error of its login. That does not determine the outcome of a lost attempt.
-func (t *try) rejected(e *api.Error) error {
-	t.refusal, t.err = e, nil
+func (t *requestState) rejected(e *api.Error) error {
+	t.rejection, t.err = e, nil
 	if t.lost {
 		return errUnknown
 	}

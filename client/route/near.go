@@ -23,51 +23,51 @@ const (
 	nearTimeout = 2 * time.Second
 	// switchMarginPercent is how much faster another zone must respond to become the nearest. It keeps zones with
 	// similar latencies from alternating.
-	nearer = 30
+	switchMarginPercent = 30
 )
 
 // locality is the zone or region that is nearest to the client.
-type vicinity struct {
-	place string
+type locality struct {
+	zone  string
 	nodes []*node // in the topology's order
 	// multiRegion reports that there are other regions. Requests that any node can serve then stay in this locality.
-	stretched bool
+	multiRegion bool
 }
 
 // zoneOf returns a node's region and zone.
-func placeOf(n *api.NodeInfo) string { return n.Region + "/" + n.Zone }
+func zoneOf(n *api.NodeInfo) string { return n.Region + "/" + n.Zone }
 
 // measureLocality periodically finds the nearest zone, until the client is closed.
-func (c *Cluster) explore() {
+func (c *Cluster) measureLocality() {
 	for pause := nearFirst; c.sleep(c.base, pause) == nil; pause = nearEvery {
 		v := c.view.Load()
 		if v == nil {
 			continue
 		}
-		places := map[string][]*node{}
+		zones := map[string][]*node{}
 		var order []string
 		for i := range v.Topology.Nodes {
 			info := &v.Topology.Nodes[i]
 			if n := v.nodes[info.ID]; n != nil {
-				p := placeOf(info)
-				if places[p] == nil {
+				p := zoneOf(info)
+				if zones[p] == nil {
 					order = append(order, p)
 				}
-				places[p] = append(places[p], n)
+				zones[p] = append(zones[p], n)
 			}
 		}
-		if len(places) < 2 {
+		if len(zones) < 2 {
 			c.near.Store(nil)
 			continue
 		}
 		was, best, least := c.near.Load(), "", time.Duration(0)
 		for _, p := range order {
-			took, ok := c.measure(places[p])
+			took, ok := c.measure(zones[p])
 			if !ok {
 				continue
 			}
-			if was != nil && was.place == p {
-				took = took * 100 / (100 + nearer)
+			if was != nil && was.zone == p {
+				took = took * 100 / (100 + switchMarginPercent)
 			}
 			if best == "" || took < least {
 				best, least = p, took
@@ -76,9 +76,9 @@ func (c *Cluster) explore() {
 		if best == "" {
 			continue
 		}
-		stretched := slices.ContainsFunc(v.Topology.Nodes, func(n api.NodeInfo) bool { return n.Region != v.Topology.Nodes[0].Region })
-		c.near.Store(&vicinity{best, places[best], stretched})
-		c.tell(places[best][0].id)
+		multiRegion := slices.ContainsFunc(v.Topology.Nodes, func(n api.NodeInfo) bool { return n.Region != v.Topology.Nodes[0].Region })
+		c.near.Store(&locality{best, zones[best], multiRegion})
+		c.announceNearest(zones[best][0].id)
 	}
 }
 
@@ -107,7 +107,7 @@ func (c *Cluster) measure(nodes []*node) (least time.Duration, ok bool) {
 }
 
 // announceNearest sends the name of the nearest node on every connection.
-func (c *Cluster) tell(near string) {
+func (c *Cluster) announceNearest(near string) {
 	ctx, cancel := context.WithTimeout(c.base, nearTimeout)
 	defer cancel()
 	c.mu.Lock()
@@ -126,7 +126,7 @@ func (c *Cluster) tell(near string) {
 }
 
 // locality returns the configured region, or else the measured zone, or nil.
-func (c *Cluster) vicinity() *vicinity {
+func (c *Cluster) locality() *locality {
 	if v := c.view.Load(); v != nil && v.region != nil {
 		return v.region
 	}
@@ -134,14 +134,14 @@ func (c *Cluster) vicinity() *vicinity {
 }
 
 // nearest returns a usable node of the locality, round-robin. It returns nil if there is none, or no locality.
-func (c *Cluster) nearest(not *node) *node {
-	v := c.vicinity()
+func (c *Cluster) nearest(avoid *node) *node {
+	v := c.locality()
 	if v == nil {
 		return nil
 	}
 	turn := int(c.turn.Add(1))
 	for i := range v.nodes {
-		if n := v.nodes[(turn+i)%len(v.nodes)]; n != not && n.usable() && n.is() != nodeTrying {
+		if n := v.nodes[(turn+i)%len(v.nodes)]; n != avoid && n.usable() && n.currentState() != nodeTrying {
 			return n
 		}
 	}

@@ -43,27 +43,27 @@ type node struct {
 	turn  atomic.Uint32
 	busy  atomic.Int32 // requests in flight
 
-	mu    sync.Mutex
-	addrs []string // the one that worked last comes first
-	kept  []bool   // by link
-	err   error    // why the last dial or connection failed
+	mu        sync.Mutex
+	addrs     []string // the one that worked last comes first
+	hasDialer []bool   // by link
+	err       error    // why the last dial or connection failed
 }
 
 func newNode(c *Cluster, id string, addrs ...string) *node {
 	n := &node{
 		id: id, c: c, addrs: addrs,
-		links: make([]atomic.Pointer[wire.Conn], c.opt.ConnsPerNode),
-		kept:  make([]bool, c.opt.ConnsPerNode),
+		links:     make([]atomic.Pointer[wire.Conn], c.opt.ConnsPerNode),
+		hasDialer: make([]bool, c.opt.ConnsPerNode),
 	}
 	n.ctx, n.end = context.WithCancel(c.base)
 	return n
 }
 
-func (n *node) is() nodeState { return nodeState(n.state.Load()) }
+func (n *node) currentState() nodeState { return nodeState(n.state.Load()) }
 
 // usable reports whether the node is connected or may soon be.
 func (n *node) usable() bool {
-	s := n.is()
+	s := n.currentState()
 	return s == nodeUp || s == nodeTrying || s == nodeIdle
 }
 
@@ -99,7 +99,7 @@ func (n *node) learn(addr string) {
 	}
 	n.addrs = n.addrs[:min(len(n.addrs), maxAddrs-1)]
 	// A connected node keeps the address that works in front.
-	if n.is() == nodeUp {
+	if n.currentState() == nodeUp {
 		n.addrs = append(n.addrs, addr)
 		return
 	}
@@ -113,9 +113,9 @@ func (n *node) pick(ctx context.Context) (*wire.Conn, error) {
 			return l, nil
 		}
 		changed := n.c.changed.wait()
-		switch n.is() {
+		switch n.currentState() {
 		case nodeIdle:
-			n.keep(0, nil)
+			n.startDialer(0, nil)
 			continue
 		case nodeDown, nodeGone:
 			return nil, errDown
@@ -143,13 +143,13 @@ func (n *node) pick(ctx context.Context) (*wire.Conn, error) {
 // requestsPerConn is the number of requests in flight from which another connection is used. Fewer requests batch
 // better on one connection. With 32, on two cores, 64 goroutines that run transfers cost the client a fifth more, and
 // 128 that read cost client and server together a fifth more.
-const spread = 128
+const requestsPerConn = 128
 
 // live returns an open connection, or nil. Requests use the first connection until it is busy, and then several in
 // turn.
 func (n *node) live() *wire.Conn {
 	busy := int(n.busy.Load())
-	want := min(len(n.links), 1+busy/spread)
+	want := min(len(n.links), 1+busy/requestsPerConn)
 	var at int
 	if want > 1 {
 		at = int(n.turn.Add(1)) % want
@@ -158,7 +158,7 @@ func (n *node) live() *wire.Conn {
 		return l
 	}
 	if at > 0 {
-		n.keep(at, nil)
+		n.startDialer(at, nil)
 	}
 	for i := range n.links {
 		if l := n.link(i); l != nil {
@@ -184,21 +184,21 @@ func (n *node) link(i int) *wire.Conn {
 
 // startDialer starts the dialer of link i, with the connection l if that is not nil. If the dialer already runs, it
 // closes l.
-func (n *node) keep(i int, l *wire.Conn) {
+func (n *node) startDialer(i int, l *wire.Conn) {
 	n.mu.Lock()
-	if n.kept[i] || n.is() == nodeGone {
+	if n.hasDialer[i] || n.currentState() == nodeGone {
 		n.mu.Unlock()
 		if l != nil {
 			_ = l.Close()
 		}
 		return
 	}
-	n.kept[i] = true
-	if i == 0 && n.is() == nodeIdle {
+	n.hasDialer[i] = true
+	if i == 0 && n.currentState() == nodeIdle {
 		n.state.Store(int32(nodeTrying))
 	}
 	n.mu.Unlock()
-	if !n.c.start(func() { n.keeper(i, l) }) && l != nil {
+	if !n.c.start(func() { n.runDialer(i, l) }) && l != nil {
 		_ = l.Close()
 	}
 }
@@ -207,7 +207,7 @@ func (n *node) keep(i int, l *wire.Conn) {
 const shortLived = 20 * time.Millisecond
 
 // runDialer keeps one link connected until the node leaves or the Cluster is closed.
-func (n *node) keeper(i int, l *wire.Conn) {
+func (n *node) runDialer(i int, l *wire.Conn) {
 	// An unreachable node is dialed with a long backoff. One that accepts and then drops connections gets a short
 	// one, because callers wait for it.
 	dead := backoff{min: 20 * time.Millisecond, max: time.Second}
@@ -278,7 +278,7 @@ func (n *node) dial() (*wire.Conn, error) {
 func (n *node) opened(i int, l *wire.Conn) {
 	n.links[i].Store(l)
 	n.mu.Lock()
-	was := n.is()
+	was := n.currentState()
 	if was != nodeGone {
 		n.state.Store(int32(nodeUp))
 	}
@@ -294,7 +294,7 @@ func (n *node) opened(i int, l *wire.Conn) {
 
 // dropUninitialized closes the connections that were opened while the node had no cluster. It skips a node with
 // requests in flight, which may be initializing the cluster.
-func (n *node) dropBare() {
+func (n *node) dropUninitialized() {
 	if n.busy.Load() > 0 {
 		return
 	}
@@ -310,7 +310,7 @@ func (n *node) lost(i int, l *wire.Conn, err error) {
 	n.mu.Lock()
 	n.err = err
 	other := n.connectedLocked()
-	if !other && n.is() != nodeGone {
+	if !other && n.currentState() != nodeGone {
 		n.state.Store(int32(nodeTrying))
 	}
 	n.mu.Unlock()
@@ -318,14 +318,14 @@ func (n *node) lost(i int, l *wire.Conn, err error) {
 	n.c.changed.fire()
 	if !other && i > 0 {
 		// Callers wait for the dial of the first link, so make sure that it has a dialer.
-		n.keep(0, nil)
+		n.startDialer(0, nil)
 	}
 }
 
 func (n *node) failed(err error) {
 	n.mu.Lock()
 	n.err = err
-	was := n.is()
+	was := n.currentState()
 	if !n.connectedLocked() && was != nodeGone {
 		n.state.Store(int32(nodeDown))
 	}

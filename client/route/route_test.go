@@ -21,44 +21,44 @@ import (
 func TestJudge(t *testing.T) {
 	for _, tc := range []struct {
 		code                api.Code
-		read, write, doubts verdict
+		read, write, doubts retryAction
 	}{
-		{api.CodeBadRequest, final, final, final},
-		{api.CodeBadDocument, final, final, final},
-		{api.CodeBadCursor, final, final, final},
-		{api.CodeBadVersion, final, final, unknown},
-		{api.CodeNotFound, final, final, final},
-		{api.CodeCollectionNotFound, final, final, unknown},
-		{api.CodeHistoryExpired, final, final, final},
-		{api.CodeVersionConflict, final, final, final},
-		{api.CodeAlreadyExists, final, final, final},
-		{api.CodeUpdateFailed, final, final, final},
-		{api.CodeClusterExists, final, final, unknown},
-		{api.CodeDocumentTooLarge, final, final, final},
-		{api.CodeFrameTooLarge, final, final, unknown},
-		{api.CodeTooManyRequests, again, again, again},
-		{api.CodeTooManyConns, again, again, again},
-		{api.CodeDiskFull, final, final, again},
-		{api.CodeNotLeader, again, again, again},
-		{api.CodeStaleEpoch, again, again, again},
-		{api.CodeUnavailable, again, again, again},
-		{api.CodeOverloaded, again, again, again},
-		{api.CodeTimeout, again, again, again},
-		{api.CodeNotInitialised, again, again, again},
-		{api.CodeWrongCluster, final, final, unknown},
-		{api.CodeShuttingDown, again, again, again},
-		{api.CodeOutcomeUnknown, doubt, doubt, doubt},
-		{api.CodeOutcomeExpired, final, final, unknown},
-		{api.CodeInternal, again, doubt, doubt},
-		{api.Code(999), final, final, unknown}, // of a later version
+		{api.CodeBadRequest, failFinal, failFinal, failFinal},
+		{api.CodeBadDocument, failFinal, failFinal, failFinal},
+		{api.CodeBadCursor, failFinal, failFinal, failFinal},
+		{api.CodeBadVersion, failFinal, failFinal, failUnknown},
+		{api.CodeNotFound, failFinal, failFinal, failFinal},
+		{api.CodeCollectionNotFound, failFinal, failFinal, failUnknown},
+		{api.CodeHistoryExpired, failFinal, failFinal, failFinal},
+		{api.CodeVersionConflict, failFinal, failFinal, failFinal},
+		{api.CodeAlreadyExists, failFinal, failFinal, failFinal},
+		{api.CodeUpdateFailed, failFinal, failFinal, failFinal},
+		{api.CodeClusterExists, failFinal, failFinal, failUnknown},
+		{api.CodeDocumentTooLarge, failFinal, failFinal, failFinal},
+		{api.CodeFrameTooLarge, failFinal, failFinal, failUnknown},
+		{api.CodeTooManyRequests, retrySafe, retrySafe, retrySafe},
+		{api.CodeTooManyConns, retrySafe, retrySafe, retrySafe},
+		{api.CodeDiskFull, failFinal, failFinal, retrySafe},
+		{api.CodeNotLeader, retrySafe, retrySafe, retrySafe},
+		{api.CodeStaleEpoch, retrySafe, retrySafe, retrySafe},
+		{api.CodeUnavailable, retrySafe, retrySafe, retrySafe},
+		{api.CodeOverloaded, retrySafe, retrySafe, retrySafe},
+		{api.CodeTimeout, retrySafe, retrySafe, retrySafe},
+		{api.CodeNotInitialised, retrySafe, retrySafe, retrySafe},
+		{api.CodeWrongCluster, failFinal, failFinal, failUnknown},
+		{api.CodeShuttingDown, retrySafe, retrySafe, retrySafe},
+		{api.CodeOutcomeUnknown, retryAmbiguous, retryAmbiguous, retryAmbiguous},
+		{api.CodeOutcomeExpired, failFinal, failFinal, failUnknown},
+		{api.CodeInternal, retrySafe, retryAmbiguous, retryAmbiguous},
+		{api.Code(999), failFinal, failFinal, failUnknown}, // of a later version
 	} {
-		if got := judge(tc.code, false, false); got != tc.read {
+		if got := classify(tc.code, false, false); got != tc.read {
 			t.Errorf("%d for a read: %d, want %d", tc.code, got, tc.read)
 		}
-		if got := judge(tc.code, true, false); got != tc.write {
+		if got := classify(tc.code, true, false); got != tc.write {
 			t.Errorf("%d for a write: %d, want %d", tc.code, got, tc.write)
 		}
-		if got := judge(tc.code, true, true); got != tc.doubts {
+		if got := classify(tc.code, true, true); got != tc.doubts {
 			t.Errorf("%d for a write in doubt: %d, want %d", tc.code, got, tc.doubts)
 		}
 	}
@@ -160,7 +160,7 @@ func TestBound(t *testing.T) {
 		if len(seen) > 110 {
 			t.Errorf("%d contexts for 100 seconds", len(seen))
 		}
-		if n := len(c.life.all); n > 40 {
+		if n := len(c.deadlines.all); n > 40 {
 			t.Errorf("%d contexts are kept", n)
 		}
 		own, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -175,7 +175,7 @@ func TestBound(t *testing.T) {
 		}
 		stop()
 		last, _ := c.Bound(context.Background(), length)
-		c.life.close()
+		c.deadlines.close()
 		if last.Err() == nil {
 			t.Error("outlives Close")
 		}
@@ -194,7 +194,7 @@ func TestGroup(t *testing.T) {
 	g := &group{id: 1}
 	g.setReplicas([]string{"n1", "n2", "n3"})
 
-	g.told("n2", 5)
+	g.applyHint("n2", 5)
 	if w := g.route(); w != nil {
 		t.Fatal("a hint is no way yet")
 	}
@@ -205,25 +205,25 @@ func TestGroup(t *testing.T) {
 	if n, direct := g.candidate(v, nil, 0); n != n2 || !direct {
 		t.Errorf("the hint is asked first, not %s", n.id)
 	}
-	g.refused(n2, "n3")
+	g.markNotLeader(n2, "n3")
 	if n, _ := g.candidate(v, n2, 1); n != n3 {
 		t.Errorf("the refusal's hint is asked next, not %s", n.id)
 	}
-	g.found(n3, true)
+	g.markReachable(n3, true)
 	g.release(token)
 	if w := g.route(); w == nil || w.node != n3 || !w.direct {
 		t.Fatal("an answer makes the way")
 	}
-	g.told("n1", 4)
+	g.applyHint("n1", 4)
 	if g.route() == nil {
 		t.Error("an old topology's word counts less than an answer")
 	}
-	g.told("n1", 6)
+	g.applyHint("n1", 6)
 	if g.route() != nil {
 		t.Error("a newer term ends the old leader's")
 	}
-	g.found(n1, true)
-	g.refused(n2, "n2") // somebody else's late refusal
+	g.markReachable(n1, true)
+	g.markNotLeader(n2, "n2") // somebody else's late refusal
 	if w := g.route(); w == nil || w.node != n1 {
 		t.Error("a refusal by another node says nothing about the leader")
 	}
@@ -231,7 +231,7 @@ func TestGroup(t *testing.T) {
 	if g.route() != nil {
 		t.Error("a node that is down is no way")
 	}
-	g.found(n2, false)
+	g.markReachable(n2, false)
 	if w := g.route(); w == nil || w.direct {
 		t.Error("a detour")
 	}

@@ -15,7 +15,7 @@ type View struct {
 	groups      map[uint32]*group
 	nodes       map[string]*node
 	collections map[string]*api.CollectionInfo
-	region      *vicinity // of Options.Region; nil: it has no nodes
+	region      *locality // of Options.Region; nil: it has no nodes
 
 	// learned has the *api.CollectionInfo of names that were looked up. It ends with the view, so an entry is
 	// stale no longer than the topology.
@@ -79,7 +79,7 @@ func (v *View) Leader(partition uint32) string {
 }
 
 // majorityLeader returns the node that is known to lead more than half of the groups, or nil.
-func (v *View) centre() *node {
+func (v *View) majorityLeader() *node {
 	leads := make(map[string]int, len(v.nodes))
 	for _, g := range v.groups {
 		id := g.leader()
@@ -134,7 +134,7 @@ func (c *Cluster) install(t *api.Topology) {
 		n.learn(info.ClientAddr)
 		v.nodes[info.ID] = n
 		if info.Region != "" && info.Region == c.opt.Region {
-			v.region = cmp.Or(v.region, &vicinity{stretched: true})
+			v.region = cmp.Or(v.region, &locality{multiRegion: true})
 			v.region.nodes = append(v.region.nodes, n)
 		}
 	}
@@ -177,7 +177,7 @@ func (c *Cluster) install(t *api.Topology) {
 func (v *View) hints(t *api.Topology) {
 	for _, info := range t.Groups {
 		if g := v.groups[info.ID]; g != nil && info.Leader != "" {
-			g.told(info.Leader, info.Term)
+			g.applyHint(info.Leader, info.Term)
 		}
 	}
 }

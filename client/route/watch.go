@@ -17,14 +17,14 @@ const pollGrace = 5 * time.Second
 // addresses again.
 func (c *Cluster) watch() {
 	wait := backoff{min: 50 * time.Millisecond, max: 2 * time.Second}
-	var not *node
+	var avoid *node
 	for c.base.Err() == nil {
 		if !c.reachable() {
-			_ = c.seek(c.base)
+			_ = c.bootstrap(c.base)
 		}
 		// Limit the wait: the nodes may have new addresses, which only a bootstrap can discover.
 		ctx, cancel := context.WithTimeout(c.base, c.opt.DialTimeout)
-		n, err := c.anyNode(ctx, not, 0)
+		n, err := c.anyNode(ctx, avoid, 0)
 		if err != nil {
 			<-ctx.Done() // a rejected login fails at once
 		}
@@ -34,7 +34,7 @@ func (c *Cluster) watch() {
 		}
 		began := time.Now()
 		_ = c.watchAt(n)
-		if not = n; time.Since(began) > wait.max {
+		if avoid = n; time.Since(began) > wait.max {
 			wait.reset()
 		}
 		if c.sleep(c.base, wait.next()) != nil {
@@ -49,7 +49,7 @@ func (c *Cluster) watchAt(n *node) error {
 	if err != nil {
 		return err
 	}
-	pace := backoff{min: 50 * time.Millisecond, max: 2 * time.Second}
+	throttle := backoff{min: 50 * time.Millisecond, max: 2 * time.Second}
 	for {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(c.base, c.opt.Poll+pollGrace)
@@ -58,31 +58,31 @@ func (c *Cluster) watchAt(n *node) error {
 		if err != nil {
 			return err
 		}
-		if n.is() == nodeGone {
+		if n.currentState() == nodeGone {
 			return nil
 		}
 		// Repeated immediate responses mean that the node does not hold polls, or that changes are very frequent.
 		// Back off in both cases.
 		if time.Since(began) > time.Second {
-			pace.reset()
-		} else if err := c.sleep(c.base, pace.next()); err != nil {
+			throttle.reset()
+		} else if err := c.sleep(c.base, throttle.next()); err != nil {
 			return err
 		}
 	}
 }
 
 // poll requests the topology from one node, which waits up to wait for a newer one.
-func (c *Cluster) poll(ctx context.Context, conn *wire.Conn, hold time.Duration) error {
-	var ask api.TopologyRequest
-	if v := c.view.Load(); v != nil && hold > 0 {
-		ask = api.TopologyRequest{
+func (c *Cluster) poll(ctx context.Context, conn *wire.Conn, wait time.Duration) error {
+	var request api.TopologyRequest
+	if v := c.view.Load(); v != nil && wait > 0 {
+		request = api.TopologyRequest{
 			HaveEpoch:   v.Topology.Epoch,
 			HaveCatalog: v.Topology.Catalog,
-			WaitMillis:  uint32(hold / time.Millisecond),
+			WaitMillis:  uint32(wait / time.Millisecond),
 		}
 	}
 	var t api.Topology
-	if err := conn.Do(ctx, api.KindTopology, &ask, &t); err != nil {
+	if err := conn.Do(ctx, api.KindTopology, &request, &t); err != nil {
 		return err
 	}
 	c.install(&t)
@@ -92,13 +92,13 @@ func (c *Cluster) poll(ctx context.Context, conn *wire.Conn, hold time.Duration)
 // refresh requests the topology from the nodes, beginning with first unless that is nil, until one has an epoch of at
 // least want. It returns early if a node is uninitialized and no cluster is known.
 func (c *Cluster) refresh(ctx context.Context, first *node, want uint64) error {
-	var not *node
+	var avoid *node
 	var last error
 	wait := backoff{min: 10 * time.Millisecond, max: 100 * time.Millisecond}
 	for try := 0; try <= 2*max(1, c.nodeCount()); try++ {
 		n, err := first, error(nil)
 		if n == nil || !n.usable() {
-			if n, err = c.anyNode(ctx, not, 0); err != nil {
+			if n, err = c.anyNode(ctx, avoid, 0); err != nil {
 				return errors.Join(last, err)
 			}
 		}
@@ -112,8 +112,8 @@ func (c *Cluster) refresh(ctx context.Context, first *node, want uint64) error {
 				return nil
 			}
 		}
-		not = n
-		if refusal, ok := errors.AsType[*api.Error](last); ok && refusal.Code == api.CodeNotInitialised && !c.knowsCluster() {
+		avoid = n
+		if rejection, ok := errors.AsType[*api.Error](last); ok && rejection.Code == api.CodeNotInitialised && !c.knowsCluster() {
 			return last
 		}
 		if err := c.sleep(ctx, wait.next()); err != nil {
@@ -124,24 +124,24 @@ func (c *Cluster) refresh(ctx context.Context, first *node, want uint64) error {
 }
 
 // singleFlight lets concurrent callers share one call.
-type flight struct {
+type singleFlight struct {
 	mu   sync.Mutex
 	done chan struct{} // nil: no call is in flight
 }
 
 // refreshTimeout limits how long a request waits for a newer topology before it is retried anyway.
-const hurryUp = time.Second
+const refreshTimeout = time.Second
 
 // refreshShared fetches a topology with at least the epoch want, beginning with the node first. Concurrent callers
 // share one fetch.
-func (c *Cluster) hurry(ctx context.Context, first *node, want uint64) {
+func (c *Cluster) refreshShared(ctx context.Context, first *node, want uint64) {
 	c.refreshing.mu.Lock()
 	done := c.refreshing.done
 	if done == nil {
 		done = make(chan struct{})
 		c.refreshing.done = done
 		if !c.start(func() {
-			ctx, cancel := context.WithTimeout(c.base, hurryUp)
+			ctx, cancel := context.WithTimeout(c.base, refreshTimeout)
 			_ = c.refresh(ctx, first, want)
 			cancel()
 			c.refreshing.mu.Lock()

@@ -11,27 +11,27 @@ const fairShare = 256 << 10
 
 // keepAliveInterval is how often a client whose requests are not being read gets a keep-alive frame. Clients close a
 // connection after some seconds without one.
-const signEvery = 500 * time.Millisecond
+const keepAliveInterval = 500 * time.Millisecond
 
 // waitForCapacity pauses reading while the client is slow to read its responses, or has too many request bytes in
 // flight. The load of other connections pauses only a connection that exceeds its fairShare.
-func (ss *session) waitForRoom() error {
-	for room := ss.out.full(); room != nil; room = ss.out.full() {
-		<-room // closed also when the connection fails
+func (ss *session) waitForCapacity() error {
+	for writable := ss.out.full(); writable != nil; writable = ss.out.full() {
+		<-writable // closed also when the connection fails
 	}
 	if !ss.overloaded() {
 		return nil
 	}
-	ss.heldBack.Store(true)
-	defer ss.heldBack.Store(false)
-	signs := time.NewTicker(signEvery)
-	defer signs.Stop()
-	for ss.overloaded() && await(ss, signs, ss.freed) {
+	ss.readPaused.Store(true)
+	defer ss.readPaused.Store(false)
+	keepAlives := time.NewTicker(keepAliveInterval)
+	defer keepAlives.Stop()
+	for ss.overloaded() && await(ss, keepAlives, ss.freed) {
 	}
 	return nil
 }
 
-func (ss *session) sendSign() {
+func (ss *session) sendKeepAlive() {
 	if ss.info.Peer || ss.info.Hello.Signs {
 		_, _ = ss.out.send(&Frame{Kind: api.KindPing, Flags: FlagResponse, Request: api.SignOfLife}) // a failure ends the reading
 	}
@@ -47,14 +47,14 @@ func (ss *session) reserve(bytes int) {
 	if bytes <= fairShare {
 		return
 	}
-	signs := time.NewTicker(signEvery)
-	defer signs.Stop()
-	if !await(ss, signs, s.turn) {
+	keepAlives := time.NewTicker(keepAliveInterval)
+	defer keepAlives.Stop()
+	if !await(ss, keepAlives, s.turn) {
 		return
 	}
 	defer func() { s.turn <- struct{}{} }()
 	for s.requestBytes.Load() > s.o.MaxRequestBytes {
-		if !await(ss, signs, time.After(reservePoll)) {
+		if !await(ss, keepAlives, time.After(reservePoll)) {
 			return
 		}
 	}
@@ -78,9 +78,9 @@ const (
 
 // offer is outbox.offer, except that a large response also waits while the buffers of all connections are full.
 // Otherwise each connection could hold one.
-func (ss *session) offer(f *outgoing) (room <-chan struct{}, err error) {
-	if bytes := int64(f.hint()); bytes > pressedLimit && !ss.info.Peer {
-		all := &ss.server.answers
+func (ss *session) offer(f *outgoing) (writable <-chan struct{}, err error) {
+	if bytes := int64(f.sizeHint()); bytes > reducedQueueLimit && !ss.info.Peer {
+		all := &ss.server.responses
 		others := all.buffered.Add(bytes) - bytes
 		defer all.buffered.Add(-bytes) // the outbox counts what it has taken
 		if others >= bufferedFactor*all.max {
@@ -89,19 +89,19 @@ func (ss *session) offer(f *outgoing) (room <-chan struct{}, err error) {
 			return later, nil
 		}
 	}
-	_, room, err = ss.out.offer(f)
-	return room, err
+	_, writable, err = ss.out.offer(f)
+	return writable, err
 }
 
 // await receives from a channel, and sends keep-alive frames meanwhile. It returns false if the connection ends
 // first.
-func await[T any](ss *session, signs *time.Ticker, ready <-chan T) bool {
+func await[T any](ss *session, keepAlives *time.Ticker, ready <-chan T) bool {
 	for {
 		select {
 		case <-ready:
 			return true
-		case <-signs.C:
-			ss.sendSign()
+		case <-keepAlives.C:
+			ss.sendKeepAlive()
 		case <-ss.gone:
 			return false // the next read returns the error
 		}
@@ -117,7 +117,7 @@ func (ss *session) overloaded() bool {
 func (ss *session) finished(bytes int) {
 	ss.bytes.Add(-int64(bytes))
 	ss.server.finished(bytes)
-	if ss.heldBack.Load() {
+	if ss.readPaused.Load() {
 		select {
 		case ss.freed <- struct{}{}:
 		default:

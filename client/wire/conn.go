@@ -277,14 +277,14 @@ func (c *Conn) call(ctx context.Context, f outgoing) ([]byte, error) {
 		}
 	}
 	if w.failed {
-		return nil, c.unanswered(begin)
+		return nil, c.connError(begin)
 	}
 	return w.body, w.err
 }
 
 // connError returns the error of a call whose connection has failed. begin is the position of its frame in the
 // outgoing stream. A server that dismisses its clients has not begun the request (see Server.Dismiss).
-func (c *Conn) unanswered(begin uint64) *api.ConnError {
+func (c *Conn) connError(begin uint64) *api.ConnError {
 	e := &api.ConnError{Err: c.Err()}
 	last := e.Refusal()
 	e.Sent = c.out.sent(begin) && (last == nil || last.Code != api.CodeShuttingDown)
@@ -347,7 +347,7 @@ func (c *Conn) Stream(ctx context.Context, kind api.Kind, body []byte, each func
 		}
 		switch {
 		case failed:
-			return c.unanswered(begin)
+			return c.connError(begin)
 		case last:
 			return err
 		}
@@ -357,17 +357,17 @@ func (c *Conn) Stream(ctx context.Context, kind api.Kind, body []byte, each func
 // start acquires a slot and sends the request. begin is the position of its frame in the outgoing stream.
 func (c *Conn) start(ctx context.Context, w *call, f *outgoing) (id, begin uint64, err error) {
 	if c.protocol1.Load() {
-		m, refusal := api.FitRequest1(f.Kind, f.Body, f.message)
-		if refusal != nil {
-			return 0, 0, refusal
+		m, rejection := api.FitRequest1(f.Kind, f.Body, f.message)
+		if rejection != nil {
+			return 0, 0, rejection
 		}
 		if m != nil {
 			f.Body, f.message = nil, m
 		}
 	}
-	f.most = int(c.sendLimit.Load())
-	if size := len(f.Body) + FrameOverhead; size > f.most {
-		return 0, 0, tooLarge(size, f.most)
+	f.maxBytes = int(c.sendLimit.Load())
+	if size := len(f.Body) + FrameOverhead; size > f.maxBytes {
+		return 0, 0, tooLarge(size, f.maxBytes)
 	}
 	if err := ctx.Err(); err != nil {
 		return 0, 0, &api.ConnError{Err: err}
@@ -386,12 +386,12 @@ func (c *Conn) start(ctx context.Context, w *call, f *outgoing) (id, begin uint6
 	}
 	f.Request = id
 	for {
-		begin, room, err := c.out.offer(f)
+		begin, writable, err := c.out.offer(f)
 		if err == errTooLarge {
 			if !c.drop(id) {
 				<-w.ready
 			}
-			return 0, 0, tooLarge(f.size, f.most)
+			return 0, 0, tooLarge(f.size, f.maxBytes)
 		}
 		if err != nil {
 			// The connection is failing, which signals every call that has a slot. Consume this call's signal.
@@ -399,11 +399,11 @@ func (c *Conn) start(ctx context.Context, w *call, f *outgoing) (id, begin uint6
 			<-w.ready
 			return 0, 0, &api.ConnError{Err: c.Err()}
 		}
-		if room == nil {
+		if writable == nil {
 			return id, begin, nil
 		}
 		select {
-		case <-room:
+		case <-writable:
 		case <-ctx.Done():
 			if !c.drop(id) {
 				<-w.ready
@@ -560,7 +560,7 @@ func (c *Conn) read() {
 	for {
 		err := c.in.next(&f)
 		if err == nil {
-			err = c.answer(&f)
+			err = c.dispatch(&f)
 		}
 		if err != nil {
 			if err == io.EOF {
@@ -581,14 +581,14 @@ var (
 )
 
 // dispatch delivers one frame to its call.
-func (c *Conn) answer(f *Frame) error {
+func (c *Conn) dispatch(f *Frame) error {
 	if f.Flags&FlagResponse == 0 {
 		return badFrame(api.CodeBadRequest, f.Request, "a request of kind %s where only answers are expected", f.Kind)
 	}
-	var refusal *api.Error
+	var rejection *api.Error
 	if f.Flags&FlagError != 0 {
-		refusal = new(api.Error)
-		if err := api.Decode(f.Body, refusal); err != nil {
+		rejection = new(api.Error)
+		if err := api.Decode(f.Body, rejection); err != nil {
 			return fmt.Errorf("wire: an error frame that does not decode: %w", err)
 		}
 	}
@@ -596,12 +596,12 @@ func (c *Conn) answer(f *Frame) error {
 	case pingID:
 		return nil
 	case 0:
-		if refusal != nil {
-			return api.RefuseConn(refusal)
+		if rejection != nil {
+			return api.RefuseConn(rejection)
 		}
 		return badFrame(api.CodeBadRequest, 0, "an answer to no request")
 	}
-	more := f.Flags&FlagMore != 0 && refusal == nil
+	more := f.Flags&FlagMore != 0 && rejection == nil
 	index := f.Request & pingSlot
 	c.mu.Lock()
 	if index >= uint64(len(c.slots)) || c.slots[index].id != f.Request || !c.slots[index].used {
@@ -619,12 +619,12 @@ func (c *Conn) answer(f *Frame) error {
 	then := w.then // once signalled, w may be another caller's
 	cancel := false
 	if w.stream {
-		cancel = c.partLocked(w, f, refusal, more)
+		cancel = c.partLocked(w, f, rejection, more)
 		w.signal()
 	} else {
 		w.body = f.Body
-		if refusal != nil {
-			w.body, w.err = nil, refusal
+		if rejection != nil {
+			w.body, w.err = nil, rejection
 		} else if more {
 			w.body, w.err, cancel = nil, errStreamed, true
 		}
@@ -646,10 +646,10 @@ func (c *Conn) answer(f *Frame) error {
 }
 
 // partLocked adds a part to a stream, and reports whether to cancel the stream.
-func (c *Conn) partLocked(w *call, f *Frame, refusal *api.Error, more bool) (cancel bool) {
+func (c *Conn) partLocked(w *call, f *Frame, rejection *api.Error, more bool) (cancel bool) {
 	w.last = !more
-	if refusal != nil {
-		w.err = refusal
+	if rejection != nil {
+		w.err = rejection
 		return false
 	}
 	if len(f.Body) > 0 {
@@ -680,13 +680,13 @@ func (c *Conn) fail(err error) {
 		return
 	}
 	c.err = err
-	var asked []*call
+	var callbacks []*call
 	for i := range c.slots {
 		if w := c.slots[i].call; w != nil {
 			c.slots[i].call = nil
 			w.failed = true
 			if w.then != nil {
-				asked = append(asked, w)
+				callbacks = append(callbacks, w)
 			} else {
 				w.signal()
 			}
@@ -701,7 +701,7 @@ func (c *Conn) fail(err error) {
 	c.mu.Unlock()
 	_ = c.nc.Close() // before the outbox fails, to unblock the writer
 	c.out.fail(err)
-	for _, w := range asked {
+	for _, w := range callbacks {
 		w.then(nil, &api.ConnError{Sent: true, Err: err})
 	}
 }

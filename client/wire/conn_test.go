@@ -45,7 +45,7 @@ func TestManyCallersGetTheirOwnAnswers(t *testing.T) {
 func TestLargeBodies(t *testing.T) {
 	noLeaks(t)
 	_, c := serve(t, ServerOptions{Handler: echo})
-	for _, n := range []int{0, 1, minReadBuffer - FrameOverhead, minReadBuffer, maxReadBuffer, firstPiece, firstPiece + 1, 5 << 20, api.MaxFrameBytes - FrameOverhead} {
+	for _, n := range []int{0, 1, minReadBuffer - FrameOverhead, minReadBuffer, maxReadBuffer, initialBodyBytes, initialBodyBytes + 1, 5 << 20, api.MaxFrameBytes - FrameOverhead} {
 		body := bytes.Repeat([]byte{byte(n), 7}, n/2+1)[:n]
 		got, err := c.Call(context.Background(), api.KindGet, body)
 		if err != nil || !bytes.Equal(got, body) {

@@ -26,20 +26,20 @@ func (o *outbox) writeDirectly(buf []byte) {
 	o.broken = err
 	o.recycleLocked(buf)
 	if err == nil && len(o.queued) == 0 {
-		o.restLocked()
+		o.setIdleLocked()
 		return
 	}
 	o.wake <- struct{}{} // never blocks: no other goroutine signals while busy is set
 }
 
-// hasRoom reports whether a connection is known to accept directBytes without blocking.
-func hasRoom(nc net.Conn) bool {
+// canWriteDirectly reports whether a connection is known to accept directBytes without blocking.
+func canWriteDirectly(nc net.Conn) bool {
 	switch c := nc.(type) {
 	case *net.TCPConn:
 		bytes, known := unacknowledged(c)
 		return known && bytes <= directBytes
 	case interface{ NetConn() net.Conn }: // TLS
-		return hasRoom(c.NetConn())
+		return canWriteDirectly(c.NetConn())
 	}
 	return false
 }

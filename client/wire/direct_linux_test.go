@@ -32,7 +32,7 @@ func socketPair(t *testing.T) (near, far *net.TCPConn) {
 func TestDirectWritesNeverBlock(t *testing.T) {
 	const frames = 20_000
 	near, far := socketPair(t)
-	if !hasRoom(tls.Client(near, nil)) {
+	if !canWriteDirectly(tls.Client(near, nil)) {
 		t.Error("an idle TLS connection has no room")
 	}
 	o := newOutbox(near, 0, func(error) {})

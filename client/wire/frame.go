@@ -84,9 +84,9 @@ func badFrame(code api.Code, request uint64, format string, args ...any) error {
 // Sizes of the read buffer and of a body's first allocation. A body grows as it arrives, so a sender cannot make the
 // receiver allocate memory by only announcing a length.
 const (
-	minReadBuffer = 4 << 10
-	maxReadBuffer = 64 << 10
-	firstPiece    = 256 << 10
+	minReadBuffer    = 4 << 10
+	maxReadBuffer    = 64 << 10
+	initialBodyBytes = 256 << 10
 )
 
 // frameReader reads frames from a byte stream. Each body is newly allocated, so the receiver may keep it.
@@ -94,7 +94,7 @@ type frameReader struct {
 	src io.Reader
 	max int // largest frame, its length field included
 	// needsLogin reports, for a large frame, whether its sender has yet to log in. If nil, no login is required.
-	stranger func() bool
+	needsLogin func() bool
 	// reserve, unless nil, is called with the length of a body before that is read. It may block.
 	reserve func(bytes int)
 	// slow, unless nil, is called every keepAliveInterval while the bytes of one frame keep arriving.
@@ -110,7 +110,7 @@ type frameReader struct {
 }
 
 // maxUnauthenticatedFrame is the largest frame from a client that has not logged in. It fits a token.
-const maxStrange = 32 << 10
+const maxUnauthenticatedFrame = 32 << 10
 
 // next reads the next frame. It returns io.EOF if the stream ends between frames.
 func (r *frameReader) next(f *Frame) error {
@@ -135,8 +135,8 @@ func (r *frameReader) next(f *Frame) error {
 		return badFrame(api.CodeBadRequest, f.Request, "flags 0x%02x are not known", f.Flags&^knownFlags)
 	case length+lengthBytes > int64(r.max):
 		return badFrame(api.CodeFrameTooLarge, f.Request, "%d bytes, at most %d are accepted (send less in one request)", length+lengthBytes, r.max)
-	case length+lengthBytes > maxStrange && r.stranger != nil && r.stranger():
-		return badFrame(api.CodeNotLoggedIn, f.Request, "%d bytes from a client that has not logged in, at most %d are accepted (log in first)", length+lengthBytes, maxStrange)
+	case length+lengthBytes > maxUnauthenticatedFrame && r.needsLogin != nil && r.needsLogin():
+		return badFrame(api.CodeNotLoggedIn, f.Request, "%d bytes from a client that has not logged in, at most %d are accepted (log in first)", length+lengthBytes, maxUnauthenticatedFrame)
 	}
 	r.start += FrameOverhead
 	if r.reserve != nil {
@@ -175,10 +175,10 @@ func (r *frameReader) fill(n int, inside bool) error {
 			r.buf = make([]byte, minReadBuffer)
 		}
 		r.partial.Store(inside || r.end > r.start)
-		room := len(r.buf) - r.end
+		free := len(r.buf) - r.end
 		got, err := r.read(r.buf[r.end:])
 		r.end += got
-		if got == room && len(r.buf) < maxReadBuffer {
+		if got == free && len(r.buf) < maxReadBuffer {
 			// The read filled the buffer, so use a larger one.
 			grown := make([]byte, 2*len(r.buf))
 			r.end = copy(grown, r.buf[r.start:r.end])
@@ -203,7 +203,7 @@ func (r *frameReader) body(n int) ([]byte, error) {
 	if n <= len(r.buf) {
 		// Read through the buffer, so that one system call also fetches the following frames.
 		if err := r.fill(n, true); err != nil {
-			return nil, cut(err)
+			return nil, unexpectedEOF(err)
 		}
 		body := make([]byte, n)
 		copy(body, r.buf[r.start:])
@@ -211,7 +211,7 @@ func (r *frameReader) body(n int) ([]byte, error) {
 		return body, nil
 	}
 	r.partial.Store(true)
-	body := make([]byte, min(n, firstPiece))
+	body := make([]byte, min(n, initialBodyBytes))
 	have := copy(body, r.buf[r.start:r.end])
 	r.start += have
 	for have < n {
@@ -223,7 +223,7 @@ func (r *frameReader) body(n int) ([]byte, error) {
 		got, err := r.read(body[have:])
 		have += got
 		if err != nil && have < n {
-			return nil, cut(err)
+			return nil, unexpectedEOF(err)
 		}
 	}
 	r.partial.Store(false)
@@ -242,13 +242,13 @@ func (r *frameReader) read(p []byte) (int, error) {
 		if !r.slowAt.IsZero() {
 			r.slow()
 		}
-		r.slowAt = now.Add(signEvery)
+		r.slowAt = now.Add(keepAliveInterval)
 	}
 	return n, err
 }
 
 // unexpectedEOF converts the error of a stream that ends inside a frame.
-func cut(err error) error {
+func unexpectedEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
 	}

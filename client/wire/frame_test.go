@@ -129,7 +129,7 @@ func TestBodiesAreAllocatedAsTheyArrive(t *testing.T) {
 		}
 	}
 	runtime.ReadMemStats(&after)
-	if allocated := (after.TotalAlloc - before.TotalAlloc) / frames; allocated > 2*firstPiece {
+	if allocated := (after.TotalAlloc - before.TotalAlloc) / frames; allocated > 2*initialBodyBytes {
 		t.Errorf("10 bytes of a frame of 16 MiB made %d bytes", allocated)
 	}
 }

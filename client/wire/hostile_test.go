@@ -242,7 +242,7 @@ func TestAnnouncedFramesHoldNoMemory(t *testing.T) {
 	}
 	runtime.GC()
 	runtime.ReadMemStats(&after)
-	if held := int64(after.HeapAlloc) - int64(before.HeapAlloc); held > 100*2*firstPiece {
+	if held := int64(after.HeapAlloc) - int64(before.HeapAlloc); held > 100*2*initialBodyBytes {
 		t.Errorf("%d MiB are held for 100 peers that have sent 1000 bytes", held>>20)
 	}
 }

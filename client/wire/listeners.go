@@ -9,11 +9,11 @@ import (
 
 // Listeners accept a server's connections. The zero value is ready.
 type Listeners struct {
-	mu     sync.Mutex
-	open   map[net.Listener]struct{} // guarded by mu
-	closed chan struct{}             // guarded by mu; nil before the first Serve
-	over   bool                      // guarded by mu
-	bg     sync.WaitGroup            // Serve loops
+	mu      sync.Mutex
+	open    map[net.Listener]struct{} // guarded by mu
+	closed  chan struct{}             // guarded by mu; nil before the first Serve
+	stopped bool                      // guarded by mu
+	bg      sync.WaitGroup            // Serve loops
 }
 
 // Serve passes a listener's connections to start. It returns nil after Close, or the listener's error. It closes the
@@ -55,7 +55,7 @@ func (s *Listeners) Serve(l net.Listener, log Logger, start func(net.Conn)) erro
 func (s *Listeners) begin(l net.Listener) (closed <-chan struct{}, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.over {
+	if s.stopped {
 		return nil, false
 	}
 	if s.open == nil {
@@ -76,10 +76,10 @@ func (s *Listeners) end(l net.Listener) {
 // Close closes the listeners and waits until no Serve runs. It may be called again.
 func (s *Listeners) Close() {
 	s.mu.Lock()
-	if !s.over && s.closed != nil {
+	if !s.stopped && s.closed != nil {
 		close(s.closed)
 	}
-	s.over = true
+	s.stopped = true
 	for l := range s.open {
 		_ = l.Close()
 	}

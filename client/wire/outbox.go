@@ -23,20 +23,20 @@ type outbox struct {
 	// failed is called once, with the error that ended the sending.
 	failed func(error)
 	// limit is how many bytes may be queued before senders wait.
-	limit int
-	all   *pressure // shared by a server's connections; nil in a client
+	limit  int
+	budget *sendBudget // shared by a server's connections; nil in a client
 
-	mu     sync.Mutex
-	queued []byte // frames not yet taken for writing
-	spare  []byte // the other buffer, empty
-	busy   bool   // the writer is writing, or has been woken
-	err    error  // set once; nothing is sent after it
-	broken error  // the error of a direct write; the writer reports it
-	taken  uint64 // bytes ever taken for writing
-	added  uint64 // bytes ever appended
-	held   int    // bytes in the two buffers, written or not
-	room   chan struct{}
-	idle   chan struct{} // closed when the queue is empty; nil without a waiter
+	mu       sync.Mutex
+	queued   []byte // frames not yet taken for writing
+	spare    []byte // the other buffer, empty
+	busy     bool   // the writer is writing, or has been woken
+	err      error  // set once; nothing is sent after it
+	broken   error  // the error of a direct write; the writer reports it
+	taken    uint64 // bytes ever taken for writing
+	added    uint64 // bytes ever appended
+	buffered int    // bytes in the two buffers, written or not
+	writable chan struct{}
+	idle     chan struct{} // closed when the queue is empty; nil without a waiter
 
 	wake chan struct{} // one signal to the writer
 	stop chan struct{} // closed by fail
@@ -48,7 +48,7 @@ type outbox struct {
 
 // sendBudget counts the bytes that wait to be sent on all connections of a server. Above max, no connection may queue
 // more than reducedQueueLimit.
-type pressure struct {
+type sendBudget struct {
 	bytes atomic.Int64
 	max   int64
 	// buffered is what the connections' buffers hold. Unlike bytes, it omits the responses that are not yet
@@ -56,32 +56,32 @@ type pressure struct {
 	buffered atomic.Int64
 }
 
-func (p *pressure) high() bool { return p != nil && p.bytes.Load() > p.max }
+func (p *sendBudget) isExceeded() bool { return p != nil && p.bytes.Load() > p.max }
 
-const pressedLimit = 64 << 10
+const reducedQueueLimit = 64 << 10
 
-func (o *outbox) limitNow() int {
-	if o.all.high() {
-		return min(o.limit, pressedLimit)
+func (o *outbox) queueLimit() int {
+	if o.budget.isExceeded() {
+		return min(o.limit, reducedQueueLimit)
 	}
 	return o.limit
 }
 
 // addBacklog adds to the bytes that wait to be sent. A negative number subtracts.
-func (o *outbox) count(bytes int) {
+func (o *outbox) addBacklog(bytes int) {
 	o.backlog.Add(int64(bytes))
-	if o.all != nil {
-		o.all.bytes.Add(int64(bytes))
+	if o.budget != nil {
+		o.budget.bytes.Add(int64(bytes))
 	}
 }
 
 // addBufferedLocked adds to the bytes in the buffers, or subtracts. After a failure they count as empty.
-func (o *outbox) holdLocked(bytes int) {
-	if o.all == nil || o.err != nil {
+func (o *outbox) addBufferedLocked(bytes int) {
+	if o.budget == nil || o.err != nil {
 		return
 	}
-	o.held += bytes
-	o.all.buffered.Add(int64(bytes))
+	o.buffered += bytes
+	o.budget.buffered.Add(int64(bytes))
 }
 
 // keepBuffer is the capacity of the largest write buffer that is reused.
@@ -101,11 +101,11 @@ func newOutbox(nc net.Conn, limit int, failed func(error)) *outbox {
 // document is copied only once.
 type outgoing struct {
 	Frame
-	message api.Message
-	most    int   // largest frame that may be sent; 0: no limit
-	hold    bool  // the frame is not written before flush
-	size    int   // of the frame, once it was queued or found too large
-	tape    *tape // records a copy of the body; may be nil
+	message    api.Message
+	maxBytes   int      // largest frame that may be sent; 0: no limit
+	deferFlush bool     // the frame is not written before flush
+	size       int      // of the frame, once it was queued or found too large
+	capture    *capture // records a copy of the body; may be nil
 }
 
 var errTooLarge = errors.New("frame too large")
@@ -122,7 +122,7 @@ func (f *outgoing) appendTo(dst []byte) []byte {
 }
 
 // sizeHint estimates the size of the frame's body.
-func (f *outgoing) hint() int {
+func (f *outgoing) sizeHint() int {
 	if f.message == nil {
 		return len(f.Body)
 	}
@@ -138,11 +138,11 @@ func (o *outbox) send(f *Frame) (start uint64, err error) {
 
 // offer is like send, but respects the queue limit. If the queue is full, it queues nothing and returns a channel to
 // wait on before the next call.
-func (o *outbox) offer(f *outgoing) (start uint64, room <-chan struct{}, err error) {
-	return o.put(f, o.limitNow())
+func (o *outbox) offer(f *outgoing) (start uint64, writable <-chan struct{}, err error) {
+	return o.put(f, o.queueLimit())
 }
 
-func (o *outbox) put(f *outgoing, limit int) (start uint64, room <-chan struct{}, err error) {
+func (o *outbox) put(f *outgoing, limit int) (start uint64, writable <-chan struct{}, err error) {
 	o.mu.Lock()
 	if o.err != nil {
 		err = o.err
@@ -150,31 +150,31 @@ func (o *outbox) put(f *outgoing, limit int) (start uint64, room <-chan struct{}
 		return 0, nil, err
 	}
 	if limit > 0 && len(o.queued) >= limit {
-		room = o.roomLocked()
+		writable = o.writableLocked()
 		o.mu.Unlock()
-		return 0, room, nil
+		return 0, writable, nil
 	}
 	before := len(o.queued)
 	o.queued = f.appendTo(o.queued)
 	f.size = len(o.queued) - before
-	if f.most > 0 && f.size > f.most {
+	if f.maxBytes > 0 && f.size > f.maxBytes {
 		o.queued = o.queued[:before]
 		o.mu.Unlock()
 		return 0, nil, errTooLarge
 	}
-	if f.tape != nil {
-		f.tape.answer(o.queued[before+FrameOverhead:], f.Flags&FlagMore == 0)
+	if f.capture != nil {
+		f.capture.addFrame(o.queued[before+FrameOverhead:], f.Flags&FlagMore == 0)
 	}
 	start = o.added
 	o.added += uint64(f.size)
-	o.count(f.size)
-	o.holdLocked(f.size)
-	if o.busy || f.hold {
+	o.addBacklog(f.size)
+	o.addBufferedLocked(f.size)
+	if o.busy || f.deferFlush {
 		o.mu.Unlock()
 		return start, nil, nil
 	}
 	o.busy = true
-	if f.isUrgent() && len(o.queued) <= directBytes && hasRoom(o.nc) {
+	if f.isUrgent() && len(o.queued) <= directBytes && canWriteDirectly(o.nc) {
 		buf := o.takeLocked()
 		o.mu.Unlock()
 		o.writeDirectly(buf)
@@ -206,18 +206,18 @@ func (o *outbox) takeLocked() []byte {
 }
 
 func (o *outbox) recycleLocked(buf []byte) {
-	o.holdLocked(-len(buf))
+	o.addBufferedLocked(-len(buf))
 	if cap(buf) <= keepBuffer {
 		o.spare = buf[:0]
 	}
-	if o.room != nil && len(o.queued) < o.limitNow() {
-		close(o.room)
-		o.room = nil
+	if o.writable != nil && len(o.queued) < o.queueLimit() {
+		close(o.writable)
+		o.writable = nil
 	}
 }
 
 // setIdleLocked records that the queue is empty and no write is in progress.
-func (o *outbox) restLocked() {
+func (o *outbox) setIdleLocked() {
 	o.busy = false
 	if o.idle != nil {
 		close(o.idle)
@@ -227,7 +227,7 @@ func (o *outbox) restLocked() {
 
 func (o *outbox) wrote(n int) {
 	o.written.Add(uint64(n))
-	o.count(-n)
+	o.addBacklog(-n)
 }
 
 // run is the writer. It ends with fail.
@@ -248,7 +248,7 @@ func (o *outbox) run() {
 		}
 		for o.err == nil {
 			if len(o.queued) == 0 {
-				o.restLocked()
+				o.setIdleLocked()
 				break
 			}
 			buf := o.takeLocked()
@@ -268,14 +268,14 @@ func (o *outbox) run() {
 // writeChunk is how much is written at once, so that the watchdog sees progress. A client checks more often (see
 // keepAlive), and its link may be as slow as one megabit a second.
 const (
-	writePiece       = 256 << 10
-	clientWritePiece = 64 << 10
+	writeChunk       = 256 << 10
+	clientWriteChunk = 64 << 10
 )
 
 func (o *outbox) write(buf []byte) error {
-	piece := writePiece
-	if o.all == nil {
-		piece = clientWritePiece
+	piece := writeChunk
+	if o.budget == nil {
+		piece = clientWriteChunk
 	}
 	for len(buf) > 0 {
 		n, err := o.nc.Write(buf[:min(len(buf), piece)])
@@ -295,12 +295,12 @@ func (o *outbox) fail(err error) {
 		o.mu.Unlock()
 		return
 	}
-	o.holdLocked(-o.held)
+	o.addBufferedLocked(-o.buffered)
 	o.err = err
 	close(o.stop)
-	if o.room != nil {
-		close(o.room)
-		o.room = nil
+	if o.writable != nil {
+		close(o.writable)
+		o.writable = nil
 	}
 	if o.idle != nil {
 		close(o.idle)
@@ -319,7 +319,7 @@ func (o *outbox) sent(start uint64) bool {
 
 // full returns a channel to wait on if the queue is at its limit, and otherwise nil.
 func (o *outbox) full() <-chan struct{} {
-	limit := o.limitNow()
+	limit := o.queueLimit()
 	if o.backlog.Load() < int64(limit) {
 		return nil
 	}
@@ -328,14 +328,14 @@ func (o *outbox) full() <-chan struct{} {
 	if o.err != nil || len(o.queued) < limit {
 		return nil
 	}
-	return o.roomLocked()
+	return o.writableLocked()
 }
 
-func (o *outbox) roomLocked() <-chan struct{} {
-	if o.room == nil {
-		o.room = make(chan struct{})
+func (o *outbox) writableLocked() <-chan struct{} {
+	if o.writable == nil {
+		o.writable = make(chan struct{})
 	}
-	return o.room
+	return o.writable
 }
 
 // drained returns a channel that is closed when everything is written or the outbox fails. It returns nil if that is

@@ -38,23 +38,23 @@ func (s *Server) Record(wants func(api.Kind) bool, keep func(*Answered)) {
 func (s *Server) Recording() bool { return s.recording.Load() != nil }
 
 // capture collects one recorded request and its response.
-type tape struct {
+type capture struct {
 	Answered
 	keep  func(*Answered)
 	ended bool
 }
 
 // startCapture returns nil for a request that is not recorded.
-func (s *Server) tapeOf(f *Frame, conn *ConnInfo) *tape {
+func (s *Server) startCapture(f *Frame, conn *ConnInfo) *capture {
 	r := s.recording.Load()
 	if r == nil || !r.wants(f.Kind) {
 		return nil
 	}
-	return &tape{Answered: Answered{Conn: conn, Kind: f.Kind, Came: time.Now(), Request: f.Body}, keep: r.keep}
+	return &capture{Answered: Answered{Conn: conn, Kind: f.Kind, Came: time.Now(), Request: f.Body}, keep: r.keep}
 }
 
 // spanError returns the error text of a span for a response code.
-func failure(code api.Code) string {
+func spanError(code api.Code) string {
 	if code == api.CodeOK {
 		return ""
 	}
@@ -63,7 +63,7 @@ func failure(code api.Code) string {
 
 // addFrame records a frame before the client can receive it. The client's next request is therefore recorded after
 // this one, and a recording that the client ends next includes this one.
-func (t *tape) answer(body []byte, last bool) {
+func (t *capture) addFrame(body []byte, last bool) {
 	t.Answers = append(t.Answers, bytes.Clone(body))
 	if last {
 		t.end()
@@ -71,7 +71,7 @@ func (t *tape) answer(body []byte, last bool) {
 }
 
 // end delivers the recorded request, once.
-func (t *tape) end() {
+func (t *capture) end() {
 	if !t.ended {
 		t.ended, t.Took = true, time.Since(t.Came)
 		t.keep(&t.Answered)

@@ -86,11 +86,11 @@ func (rs *Replies) Reply(p *Responder, m api.Message) bool {
 		return false
 	}
 	s := p.r.session
-	f := outgoing{Frame: Frame{Kind: p.r.request.Kind, Request: p.r.request.ID, Flags: FlagResponse}, message: m, most: s.answerLimit(), hold: true}
-	p.answered, p.code = true, api.CodeOK
-	room, err := s.answer(p.r, &f, true)
-	if room != nil || err == errTooLarge {
-		p.answered = false
+	f := outgoing{Frame: Frame{Kind: p.r.request.Kind, Request: p.r.request.ID, Flags: FlagResponse}, message: m, maxBytes: s.responseLimit(), deferFlush: true}
+	p.responded, p.code = true, api.CodeOK
+	writable, err := s.queueResponse(p.r, &f, true)
+	if writable != nil || err == errTooLarge {
+		p.responded = false
 		return false
 	}
 	if err == nil {
@@ -150,25 +150,25 @@ var ErrAnswered = errors.New("wire: the request is already answered")
 
 // inFlight is a request being served. It holds the request, its context and its responder in one allocation.
 type inFlight struct {
-	request   Request
-	responder Responder
-	lifetime  lifetime
-	session   *session
-	started   time.Time // zero without ServerOptions.Observe
-	charge    int64     // see admissionQueue
-	round     uint32    // the admission round in which it started
-	made      bool      // a response waits for the client; guarded by session.mu
-	largest   int       // size of the largest frame of the response
-	tape      *tape     // nil: the request is not recorded
+	request       Request
+	responder     Responder
+	ctx           requestContext
+	session       *session
+	started       time.Time // zero without ServerOptions.Observe
+	charge        int64     // see admissionQueue
+	round         uint32    // the admission round in which it started
+	responseReady bool      // a response waits for the client; guarded by session.mu
+	largest       int       // size of the largest frame of the response
+	capture       *capture  // nil: the request is not recorded
 }
 
 // Responder sends the response to one request. It is not safe for concurrent use, and must not be used after
 // ServeWire has returned.
 type Responder struct {
-	r        *inFlight
-	answered bool
-	code     api.Code // of the final response
-	bytes    int
+	r         *inFlight
+	responded bool
+	code      api.Code // of the final response
+	bytes     int
 }
 
 // Reply sends the final response. The body is copied. It blocks while the client is slow to read earlier responses.
@@ -181,15 +181,15 @@ func (p *Responder) Reply(body []byte) error {
 // ReplyMessage is like Reply with a message; nil is an empty body. For a client of protocol 1 it converts the
 // message, or sends an error if that is impossible.
 func (p *Responder) ReplyMessage(m api.Message) error {
-	if refusal := p.fit(m); refusal != nil {
-		return p.Fail(refusal)
+	if rejection := p.fit(m); rejection != nil {
+		return p.Fail(rejection)
 	}
 	return p.finish(outgoing{Frame: Frame{Flags: FlagResponse}, message: m}, api.CodeOK)
 }
 
 // Fail sends an error as the final response.
-func (p *Responder) Fail(refusal *api.Error) error {
-	return p.finish(outgoing{Frame: Frame{Flags: FlagResponse | FlagError}, message: refusal}, refusal.Code)
+func (p *Responder) Fail(rejection *api.Error) error {
+	return p.finish(outgoing{Frame: Frame{Flags: FlagResponse | FlagError}, message: rejection}, rejection.Code)
 }
 
 // Send sends a part of a streaming response. The body is copied. It blocks while the client is slow to read earlier
@@ -201,17 +201,17 @@ func (p *Responder) Send(body []byte) error {
 
 // SendMessage is like Send with a message, which may be converted as by ReplyMessage.
 func (p *Responder) SendMessage(m api.Message) error {
-	if refusal := p.fit(m); refusal != nil {
-		return refusal
+	if rejection := p.fit(m); rejection != nil {
+		return rejection
 	}
 	return p.part(outgoing{Frame: Frame{Flags: FlagResponse | FlagMore}, message: m})
 }
 
 // Answered reports whether the final response was sent.
-func (p *Responder) Answered() bool { return p.answered }
+func (p *Responder) Answered() bool { return p.responded }
 
 func (p *Responder) part(f outgoing) error {
-	if p.answered {
+	if p.responded {
 		return ErrAnswered
 	}
 	return p.send(f)
@@ -226,50 +226,50 @@ func (p *Responder) fit(m api.Message) *api.Error {
 }
 
 func (p *Responder) finish(f outgoing, code api.Code) error {
-	if p.answered {
+	if p.responded {
 		return ErrAnswered
 	}
-	p.answered, p.code = true, code
+	p.responded, p.code = true, code
 	err := p.send(f)
-	if refusal, ok := err.(*api.Error); ok && refusal.Code == api.CodeFrameTooLarge {
-		p.answered = false
-		return p.Fail(refusal)
+	if rejection, ok := err.(*api.Error); ok && rejection.Code == api.CodeFrameTooLarge {
+		p.responded = false
+		return p.Fail(rejection)
 	}
 	return err
 }
 
 func (p *Responder) send(f outgoing) error {
 	s := p.r.session
-	f.Kind, f.Request, f.most = p.r.request.Kind, p.r.request.ID, s.answerLimit()
+	f.Kind, f.Request, f.maxBytes = p.r.request.Kind, p.r.request.ID, s.responseLimit()
 	last := f.Flags&FlagMore == 0
 	var ended <-chan struct{} // a final response is sent even after the timeout
 	for {
-		room, err := s.answer(p.r, &f, last)
+		writable, err := s.queueResponse(p.r, &f, last)
 		if err == errTooLarge {
-			return api.Refuse(api.CodeFrameTooLarge, "the answer has %d bytes, a frame holds %d (ask for less at once)", f.size, f.most)
+			return api.Refuse(api.CodeFrameTooLarge, "the answer has %d bytes, a frame holds %d (ask for less at once)", f.size, f.maxBytes)
 		}
 		if err != nil {
 			return err
 		}
-		if room == nil {
+		if writable == nil {
 			p.bytes += f.size - FrameOverhead
 			return nil
 		}
 		if !last && ended == nil {
-			ended = p.r.lifetime.Done()
+			ended = p.r.ctx.Done()
 		}
-		waits := f.hint()
-		if !s.hoard(waits) {
+		waits := f.sizeHint()
+		if !s.chargeBlocked(waits) {
 			p.r.largest = max(p.r.largest, waits)
 			return p.shed(last)
 		}
-		s.made(p.r)
+		s.responseReady(p.r)
 		select {
-		case <-room:
-			s.hoard(-waits)
+		case <-writable:
+			s.chargeBlocked(-waits)
 		case <-ended:
-			s.hoard(-waits)
-			return p.r.lifetime.Err()
+			s.chargeBlocked(-waits)
+			return p.r.ctx.Err()
 		}
 	}
 }
@@ -281,22 +281,22 @@ func (p *Responder) shed(last bool) error {
 	if p.r.session.out.backlog.Load() == 0 {
 		cause, advice = "too many responses wait for other clients", "retry later"
 	}
-	refusal := api.Refuse(api.CodeOverloaded, "%s: the answer was given up, because %s (%s)", p.r.request.Kind, cause, advice)
-	refusal.RetryAfterMillis = 100
+	rejection := api.Refuse(api.CodeOverloaded, "%s: the answer was given up, because %s (%s)", p.r.request.Kind, cause, advice)
+	rejection.RetryAfterMillis = 100
 	if !last {
-		return refusal
+		return rejection
 	}
 	if p.r.request.Kind.Mutates() {
-		refusal = api.Refuse(api.CodeOutcomeUnknown, "%s: the answer was given up, because %s (retry under the same request ID)", p.r.request.Kind, cause)
+		rejection = api.Refuse(api.CodeOutcomeUnknown, "%s: the answer was given up, because %s (retry under the same request ID)", p.r.request.Kind, cause)
 	}
-	p.code = refusal.Code
-	p.r.session.refuseNow(p.r, refusal)
-	return refusal
+	p.code = rejection.Code
+	p.r.session.rejectNow(p.r, rejection)
+	return rejection
 }
 
 // requestContext is a request's context. It costs nothing until it is waited on: the first Done makes the channel,
 // and one timer per connection handles all deadlines (session.expire).
-type lifetime struct {
+type requestContext struct {
 	deadline time.Time   // zero: none
 	span     *trace.Span // nil: the request is not traced
 
@@ -308,13 +308,13 @@ type lifetime struct {
 
 type afterFunc struct{ f func() }
 
-var _ context.Context = (*lifetime)(nil)
+var _ context.Context = (*requestContext)(nil)
 
 // Deadline returns when the request times out.
-func (l *lifetime) Deadline() (time.Time, bool) { return l.deadline, !l.deadline.IsZero() }
+func (l *requestContext) Deadline() (time.Time, bool) { return l.deadline, !l.deadline.IsZero() }
 
 // Done is closed when the request ends.
-func (l *lifetime) Done() <-chan struct{} {
+func (l *requestContext) Done() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.done == nil {
@@ -327,14 +327,14 @@ func (l *lifetime) Done() <-chan struct{} {
 }
 
 // Err returns why the request ended.
-func (l *lifetime) Err() error {
+func (l *requestContext) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.err
 }
 
 // Value returns the request's span for trace.Key.
-func (l *lifetime) Value(key any) any {
+func (l *requestContext) Value(key any) any {
 	if l.span != nil && key == (trace.Key{}) {
 		return l.span
 	}
@@ -343,7 +343,7 @@ func (l *lifetime) Value(key any) any {
 
 // AfterFunc lets package context derive contexts from this one without a
 // goroutine for each.
-func (l *lifetime) AfterFunc(f func()) (stop func() bool) {
+func (l *requestContext) AfterFunc(f func()) (stop func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err != nil {
@@ -365,7 +365,7 @@ func (l *lifetime) AfterFunc(f func()) (stop func() bool) {
 }
 
 // end ends the request; the first reason stays.
-func (l *lifetime) end(err error) {
+func (l *requestContext) end(err error) {
 	l.mu.Lock()
 	if l.err != nil {
 		l.mu.Unlock()

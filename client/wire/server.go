@@ -157,15 +157,15 @@ type Server struct {
 	finisher Finisher // the handler, if it is one
 	workers  *workers.Pool[task]
 
-	requestBytes atomic.Int64  // bodies in flight
-	turn         chan struct{} // holds a token while no large frame waits for requestBytes to fall
-	answers      pressure      // bytes of responses that wait for their clients
-	inFlight     atomic.Int64  // requests in flight
-	accepted     atomic.Uint64 // connections ever
-	dropped      atomic.Uint64 // connections that the server ended
-	refused      atomic.Uint64 // connections beyond MaxConns
-	offers       atomic.Uint64 // how often Hello's choice has changed
-	recording    atomic.Pointer[recording]
+	requestBytes    atomic.Int64  // bodies in flight
+	turn            chan struct{} // holds a token while no large frame waits for requestBytes to fall
+	responses       sendBudget    // bytes of responses that wait for their clients
+	inFlight        atomic.Int64  // requests in flight
+	accepted        atomic.Uint64 // connections ever
+	dropped         atomic.Uint64 // connections that the server ended
+	rejected        atomic.Uint64 // connections beyond MaxConns
+	protocolChanges atomic.Uint64 // how often Hello's choice has changed
+	recording       atomic.Pointer[recording]
 
 	listeners Listeners
 
@@ -173,7 +173,7 @@ type Server struct {
 	sessions map[*session]struct{}
 	closed   bool
 	draining atomic.Bool
-	quiet    chan struct{} // closed when the last request ends; nil without a waiter
+	drained  chan struct{} // closed when the last request ends; nil without a waiter
 
 	stop chan struct{}
 	bg   sync.WaitGroup // sessions and the watchdog
@@ -183,12 +183,12 @@ type Server struct {
 func NewServer(o ServerOptions) *Server {
 	o = o.withDefaults()
 	s := &Server{
-		o:        o,
-		answers:  pressure{max: o.MaxAnswerBytes},
-		sessions: make(map[*session]struct{}),
-		stop:     make(chan struct{}),
-		turn:     make(chan struct{}, 1),
-		workers:  workers.New(task.do),
+		o:         o,
+		responses: sendBudget{max: o.MaxAnswerBytes},
+		sessions:  make(map[*session]struct{}),
+		stop:      make(chan struct{}),
+		turn:      make(chan struct{}, 1),
+		workers:   workers.New(task.do),
 	}
 	s.turn <- struct{}{}
 	s.starter, _ = o.Handler.(Starter)
@@ -229,7 +229,7 @@ func (s *Server) start(nc net.Conn) (ended <-chan struct{}) {
 	// A connection over the limit gets a short session to receive the error, unless there are MaxRefused of those.
 	ss.tooMany = len(s.sessions) >= s.o.MaxConns
 	if ss.tooMany {
-		s.refused.Add(1)
+		s.rejected.Add(1)
 	}
 	if len(s.sessions) >= s.o.MaxConns+s.o.MaxRefused {
 		s.mu.Unlock()
@@ -264,10 +264,10 @@ func (s *Server) Drain(ctx context.Context) error {
 			s.mu.Unlock()
 			break
 		}
-		if s.quiet == nil {
-			s.quiet = make(chan struct{})
+		if s.drained == nil {
+			s.drained = make(chan struct{})
 		}
-		quiet := s.quiet
+		quiet := s.drained
 		s.mu.Unlock()
 		select {
 		case <-quiet:
@@ -328,12 +328,12 @@ func (s *Server) Dismiss(ctx context.Context) error {
 		return err
 	}
 	last := api.Refuse(api.CodeShuttingDown, "this node is shutting down, and has responded to every request that it began (use another node)").AppendTo(nil)
-	told := slices.DeleteFunc(s.open(), func(ss *session) bool { return !ss.greeted.Load() })
-	for _, ss := range told {
+	notified := slices.DeleteFunc(s.open(), func(ss *session) bool { return !ss.greeted.Load() })
+	for _, ss := range notified {
 		_, _ = ss.out.send(&Frame{Flags: FlagResponse | FlagError, Body: last}) // a failure ends the session
 	}
 	// Closing a socket with unread requests would reset it, and the client could miss the frame.
-	for _, ss := range told {
+	for _, ss := range notified {
 		select {
 		case <-ss.gone:
 		case <-ctx.Done():
@@ -363,7 +363,7 @@ func (s *Server) open() []*session {
 // Renegotiate ends the connections for which Hello chose an older protocol than both sides know. Their clients
 // reconnect, and retry the requests that were in flight. Call it when Hello begins to choose a newer protocol.
 func (s *Server) Renegotiate() {
-	s.offers.Add(1)
+	s.protocolChanges.Add(1)
 	for _, ss := range s.open() {
 		if ss.older.Load() {
 			ss.end(errNewProtocol)
@@ -407,11 +407,11 @@ func (s *Server) Stats() ServerStats {
 	st := ServerStats{
 		Accepted:     s.accepted.Load(),
 		Dropped:      s.dropped.Load(),
-		Refused:      s.refused.Load(),
+		Refused:      s.rejected.Load(),
 		MaxConns:     s.o.MaxConns,
 		InFlight:     s.inFlight.Load(),
 		RequestBytes: s.requestBytes.Load(),
-		AnswerBytes:  s.answers.bytes.Load(),
+		AnswerBytes:  s.responses.bytes.Load(),
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -429,20 +429,20 @@ func (s *Server) watch() {
 		case <-s.stop:
 			return
 		case now := <-ticks.C:
-			s.look(now)
+			s.dropStalled(now)
 		}
 	}
 }
 
-func (s *Server) look(now time.Time) {
-	patience := s.o.StallTimeout
-	if s.answers.bytes.Load() > s.o.MaxAnswerBytes/2 {
-		patience = min(patience, time.Second)
+func (s *Server) dropStalled(now time.Time) {
+	writeTimeout := s.o.StallTimeout
+	if s.responses.bytes.Load() > s.o.MaxAnswerBytes/2 {
+		writeTimeout = min(writeTimeout, time.Second)
 	}
 	s.mu.Lock()
 	var stalled []*session
 	for ss := range s.sessions {
-		if ss.stalled(now, patience) {
+		if ss.stalled(now, writeTimeout) {
 			stalled = append(stalled, ss)
 		}
 	}
@@ -471,9 +471,9 @@ func (s *Server) finished(bytes int) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.quiet != nil {
-		close(s.quiet)
-		s.quiet = nil
+	if s.drained != nil {
+		close(s.drained)
+		s.drained = nil
 	}
 }
 

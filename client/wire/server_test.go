@@ -231,7 +231,7 @@ func TestRequestBytesAreBounded(t *testing.T) {
 			}
 			held := func() bool {
 				for _, ss := range s.open() {
-					if ss.heldBack.Load() {
+					if ss.readPaused.Load() {
 						return true
 					}
 				}
@@ -524,7 +524,7 @@ func (l *fakeListener) Close() error   { return nil }
 func (l *fakeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 func TestLifetime(t *testing.T) {
-	l := new(lifetime)
+	l := new(requestContext)
 	if l.Err() != nil || l.Value(1) != nil {
 		t.Error("ended before it began")
 	}

@@ -35,19 +35,19 @@ type session struct {
 
 	reserved int64 // for the frame that is being read; owned by the reading goroutine
 
-	mu       sync.Mutex
-	open     map[uint64]*inFlight
-	pace     pace
-	feeding  bool        // a goroutine is starting the queued requests
-	err      error       // set once: why the connection ends
-	expiry   *time.Timer // of the earliest deadline; nil: never armed
-	expireAt time.Time   // when expiry fires; zero: it is not armed
+	mu        sync.Mutex
+	open      map[uint64]*inFlight
+	admission admissionQueue
+	admitting bool        // a goroutine is starting the queued requests
+	err       error       // set once: why the connection ends
+	expiry    *time.Timer // of the earliest deadline; nil: never armed
+	expireAt  time.Time   // when expiry fires; zero: it is not armed
 
-	greeted  atomic.Bool
-	bytes    atomic.Int64  // of requests in flight
-	waiting  atomic.Int64  // of responses whose handlers wait for the outbox
-	heldBack atomic.Bool   // the reader waits for freed
-	freed    chan struct{} // one signal that bytes has fallen
+	greeted      atomic.Bool
+	bytes        atomic.Int64  // of requests in flight
+	blockedBytes atomic.Int64  // of responses whose handlers wait for the outbox
+	readPaused   atomic.Bool   // the reader waits for freed
+	freed        chan struct{} // one signal that bytes has fallen
 
 	gone    chan struct{}  // closed with err
 	ended   chan struct{}  // closed when all goroutines of the session have ended
@@ -55,7 +55,7 @@ type session struct {
 	bg      sync.WaitGroup // the writer, the expiry timer while armed
 
 	// progress is owned by the watchdog.
-	watch watched
+	progress connProgress
 }
 
 // maxHello is the largest first frame. It limits the memory of an unidentified peer.
@@ -76,7 +76,7 @@ func newSession(s *Server, nc net.Conn) *session {
 		ss.info.Remote = addr.String()
 	}
 	ss.out = newOutbox(nc, s.o.MaxQueued, ss.end)
-	ss.out.all = &s.answers
+	ss.out.budget = &s.responses
 	ss.in = frameReader{src: nc, max: min(maxHello, s.o.MaxFrame)}
 	return ss
 }
@@ -85,10 +85,10 @@ func newSession(s *Server, nc net.Conn) *session {
 func (ss *session) run() {
 	ss.bg.Go(ss.out.run)
 	err := ss.read()
-	if refused, ok := errors.AsType[*refusedError](err); ok {
+	if rejected, ok := errors.AsType[*rejectionError](err); ok {
 		ss.server.dropped.Add(1)
 		ss.server.o.Logger.Debug("connection refused", "remote", ss.info.Remote, "error", err)
-		ss.refuse(refused)
+		ss.rejectConn(rejected)
 	}
 	ss.end(err)
 	ss.serving.Wait()
@@ -101,22 +101,22 @@ func (ss *session) run() {
 		ss.server.ender.EndWire(&ss.info)
 	}
 	ss.bg.Wait()
-	ss.out.count(-int(ss.out.backlog.Load())) // it will never be sent
+	ss.out.addBacklog(-int(ss.out.backlog.Load())) // it will never be sent
 }
 
 // rejectionError ends a connection after sending an error to the peer.
-type refusedError struct {
-	kind    api.Kind
-	request uint64
-	refusal *api.Error
+type rejectionError struct {
+	kind      api.Kind
+	request   uint64
+	rejection *api.Error
 }
 
-func (e *refusedError) Error() string { return e.refusal.Message }
+func (e *rejectionError) Error() string { return e.rejection.Message }
 
 func (ss *session) read() error {
 	var f Frame
 	if ss.tooMany {
-		return &refusedError{refusal: api.Refuse(api.CodeTooManyConns, "this node has reached its limit of %d connections (try another node, or close some)", ss.server.o.MaxConns)}
+		return &rejectionError{rejection: api.Refuse(api.CodeTooManyConns, "this node has reached its limit of %d connections (try another node, or close some)", ss.server.o.MaxConns)}
 	}
 	if err := ss.next(&f); err != nil {
 		return err
@@ -126,24 +126,24 @@ func (ss *session) read() error {
 	}
 	ss.in.max = ss.server.o.MaxFrame
 	if ss.server.o.Stranger != nil && !ss.info.Peer {
-		ss.in.stranger = func() bool { return ss.server.o.Stranger(&ss.info) }
+		ss.in.needsLogin = func() bool { return ss.server.o.Stranger(&ss.info) }
 	}
 	if !ss.info.Peer {
 		ss.in.reserve = ss.reserve
-		ss.in.slow = ss.sendSign
+		ss.in.slow = ss.sendKeepAlive
 	}
 	defer ss.unreserve()
 	ss.greeted.Store(true)
 	for {
 		if !ss.in.buffered() {
-			if err := ss.waitForRoom(); err != nil {
+			if err := ss.waitForCapacity(); err != nil {
 				return err
 			}
 		}
 		if err := ss.next(&f); err != nil {
 			return err
 		}
-		if err := ss.take(&f); err != nil {
+		if err := ss.handleFrame(&f); err != nil {
 			return err
 		}
 		ss.unreserve()
@@ -155,15 +155,15 @@ func (ss *session) read() error {
 func (ss *session) next(f *Frame) error {
 	if err := ss.in.next(f); err != nil {
 		if bad, ok := errors.AsType[*FrameError](err); ok {
-			return &refusedError{request: bad.Request, refusal: &api.Error{Code: bad.Code, Message: bad.Error()}}
+			return &rejectionError{request: bad.Request, rejection: &api.Error{Code: bad.Code, Message: bad.Error()}}
 		}
 		return err
 	}
 	if f.Flags != 0 {
-		return &refusedError{f.Kind, f.Request, api.Refuse(api.CodeBadRequest, "frame: flags 0x%02x on a request, they are for answers", f.Flags)}
+		return &rejectionError{f.Kind, f.Request, api.Refuse(api.CodeBadRequest, "frame: flags 0x%02x on a request, they are for answers", f.Flags)}
 	}
 	if f.Request == 0 {
-		return &refusedError{f.Kind, 0, api.Refuse(api.CodeBadRequest, "frame: request ID 0 stands for the connection, requests begin at 1")}
+		return &rejectionError{f.Kind, 0, api.Refuse(api.CodeBadRequest, "frame: request ID 0 stands for the connection, requests begin at 1")}
 	}
 	return nil
 }
@@ -172,22 +172,22 @@ func (ss *session) next(f *Frame) error {
 func (ss *session) hello(f *Frame) error {
 	o := &ss.server.o
 	var body []byte
-	var refusal *api.Error
+	var rejection *api.Error
 	switch {
 	case f.Kind == api.KindHello && o.Hello != nil:
-		body, refusal = ss.clientHello(f.Body)
+		body, rejection = ss.clientHello(f.Body)
 	case f.Kind == api.KindPeerHello && o.PeerHello != nil:
 		ss.info.Peer = true
-		body, refusal = o.PeerHello(&ss.info, f.Body)
+		body, rejection = o.PeerHello(&ss.info, f.Body)
 	case f.Kind == api.KindPeerHello:
-		refusal = api.Refuse(api.CodeUnsupported, "hello: this port is for clients, nodes have one of their own (see --peer-addr)")
+		rejection = api.Refuse(api.CodeUnsupported, "hello: this port is for clients, nodes have one of their own (see --peer-addr)")
 	case f.Kind == api.KindHello:
-		refusal = api.Refuse(api.CodeUnsupported, "hello: this port is for nodes, clients have one of their own (see --client-addr)")
+		rejection = api.Refuse(api.CodeUnsupported, "hello: this port is for nodes, clients have one of their own (see --client-addr)")
 	default:
-		refusal = api.Refuse(api.CodeBadRequest, "hello: the first frame is of kind %s, it must be a hello", f.Kind)
+		rejection = api.Refuse(api.CodeBadRequest, "hello: the first frame is of kind %s, it must be a hello", f.Kind)
 	}
-	if refusal != nil {
-		return &refusedError{f.Kind, f.Request, refusal}
+	if rejection != nil {
+		return &rejectionError{f.Kind, f.Request, rejection}
 	}
 	_, err := ss.out.send(&Frame{Kind: f.Kind, Flags: FlagResponse, Request: f.Request, Body: body})
 	return err
@@ -206,10 +206,10 @@ func (ss *session) clientHello(body []byte) ([]byte, *api.Error) {
 			hello.MinVersion, hello.MaxVersion, api.OldestVersion, api.ProtocolVersion)
 	}
 	o := &ss.server.o
-	offered := ss.server.offers.Load()
-	reply, refusal := o.Hello(&ss.info, hello)
-	if refusal != nil {
-		return nil, refusal
+	offered := ss.server.protocolChanges.Load()
+	reply, rejection := o.Hello(&ss.info, hello)
+	if rejection != nil {
+		return nil, rejection
 	}
 	set := func(v *uint32, d int) {
 		if *v == 0 {
@@ -223,7 +223,7 @@ func (ss *session) clientHello(body []byte) ([]byte, *api.Error) {
 			hello.MinVersion, hello.MaxVersion, reply.Version)
 	}
 	ss.info.Version = reply.Version
-	if ss.older.Store(reply.Version < newest); reply.Version < newest && ss.server.offers.Load() != offered {
+	if ss.older.Store(reply.Version < newest); reply.Version < newest && ss.server.protocolChanges.Load() != offered {
 		return nil, api.Refuse(api.CodeUnavailable, "hello: the server begins to speak a newer protocol (connect again)")
 	}
 	set(&reply.MaxFrame, o.MaxFrame)
@@ -234,7 +234,7 @@ func (ss *session) clientHello(body []byte) ([]byte, *api.Error) {
 }
 
 // handleFrame starts a request, or responds itself to one that needs no handler.
-func (ss *session) take(f *Frame) error {
+func (ss *session) handleFrame(f *Frame) error {
 	switch {
 	case f.Kind == api.KindPing:
 		if n := string(f.Body); n != "" && len(n) <= maxNear && n != ss.info.Near() {
@@ -246,34 +246,37 @@ func (ss *session) take(f *Frame) error {
 		ss.cancel(f.Request)
 		return nil
 	case f.Kind == api.KindHello || f.Kind == api.KindPeerHello:
-		return &refusedError{f.Kind, f.Request, api.Refuse(api.CodeBadRequest, "hello: a second one on one connection")}
+		return &rejectionError{
+			f.Kind, f.Request, api.Refuse(api.CodeBadRequest, "hello: a second one on one connection"),
+		}
 	case !f.Kind.Known():
-		return ss.turnDown(f, api.Refuse(api.CodeUnsupported, "request: kind %d is not known to this server (is it older than the client?)", f.Kind))
+		return ss.rejectRequest(f, api.Refuse(api.CodeUnsupported, "request: kind %d is not known to this server (is it older than the client?)", f.Kind))
 	case f.Kind.Peer() && !ss.info.Peer:
-		return ss.turnDown(f, api.Refuse(api.CodeUnsupported, "request: kind %s is for nodes only", f.Kind))
+		return ss.rejectRequest(f, api.Refuse(api.CodeUnsupported, "request: kind %s is for nodes only", f.Kind))
 	}
 	// Count the request before checking draining. Either Drain then sees the request, or the request sees Drain.
 	ss.bytes.Add(int64(len(f.Body)))
 	ss.server.began(len(f.Body))
 	if ss.server.draining.Load() {
 		ss.finished(len(f.Body))
-		return ss.turnDown(f, api.Refuse(api.CodeShuttingDown, "this node is shutting down (retry on another node)"))
+		return ss.rejectRequest(f,
+			api.Refuse(api.CodeShuttingDown, "this node is shutting down (retry on another node)"))
 	}
 	if ss.server.inFlight.Load() > int64(ss.server.o.MaxRequests) {
 		ss.finished(len(f.Body))
-		return ss.turnDown(f, api.Refuse(api.CodeOverloaded, "this node has reached its limit of %d concurrent requests (retry, or use another node)", ss.server.o.MaxRequests))
+		return ss.rejectRequest(f, api.Refuse(api.CodeOverloaded, "this node has reached its limit of %d concurrent requests (retry, or use another node)", ss.server.o.MaxRequests))
 	}
 	r := &inFlight{session: ss}
 	r.request = Request{Kind: f.Kind, ID: f.Request, Body: f.Body, Conn: &ss.info}
 	r.responder.r = r
-	r.tape = ss.server.tapeOf(f, &ss.info)
+	r.capture = ss.server.startCapture(f, &ss.info)
 	if ss.server.o.Trace != nil {
-		r.lifetime.span = ss.server.o.Trace(f, &ss.info)
+		r.ctx.span = ss.server.o.Trace(f, &ss.info)
 	}
 	if f.Timeout != 0 || ss.server.o.Observe != nil {
 		now := time.Now()
 		if f.Timeout != 0 {
-			r.lifetime.deadline = now.Add(time.Duration(f.Timeout) * time.Millisecond)
+			r.ctx.deadline = now.Add(time.Duration(f.Timeout) * time.Millisecond)
 		}
 		if ss.server.o.Observe != nil {
 			r.started = now
@@ -288,22 +291,22 @@ func (ss *session) take(f *Frame) error {
 	if _, twice := ss.open[f.Request]; twice {
 		ss.mu.Unlock()
 		ss.finished(len(f.Body))
-		return &refusedError{f.Kind, 0, api.Refuse(api.CodeBadRequest, "request: ID %d is of a request that is still open", f.Request)}
+		return &rejectionError{f.Kind, 0, api.Refuse(api.CodeBadRequest, "request: ID %d is of a request that is still open", f.Request)}
 	}
 	if len(ss.open) >= ss.server.o.MaxInFlight {
 		ss.mu.Unlock()
 		ss.finished(len(f.Body))
-		return ss.turnDown(f, api.Refuse(api.CodeTooManyRequests, "request: %d are open on this connection, which is the limit (wait for answers)", ss.server.o.MaxInFlight))
+		return ss.rejectRequest(f, api.Refuse(api.CodeTooManyRequests, "request: %d are open on this connection, which is the limit (wait for answers)", ss.server.o.MaxInFlight))
 	}
 	ss.open[f.Request] = r
 	ss.serving.Add(1)
 	if f.Timeout != 0 {
-		ss.armLocked(r.lifetime.deadline)
+		ss.armLocked(r.ctx.deadline)
 	}
 	unread := ss.out.full() != nil
-	now := ss.info.Peer || ss.pace.admit(r, unread)
+	now := ss.info.Peer || ss.admission.admit(r, unread)
 	if !now {
-		ss.feedLocked()
+		ss.startAdmitterLocked()
 	}
 	ss.mu.Unlock()
 	if now {
@@ -317,7 +320,7 @@ func (ss *session) begin(r *inFlight) {
 	s := ss.server
 	how := StartApart
 	if s.starter != nil {
-		how = s.starter.StartWire(&r.lifetime, &r.request, &r.responder)
+		how = s.starter.StartWire(&r.ctx, &r.request, &r.responder)
 	}
 	switch how {
 	case StartTaken:
@@ -329,24 +332,24 @@ func (ss *session) begin(r *inFlight) {
 }
 
 // rejectRequest rejects one request, and keeps the connection.
-func (ss *session) turnDown(f *Frame, refusal *api.Error) error {
+func (ss *session) rejectRequest(f *Frame, rejection *api.Error) error {
 	if ss.server.o.Observe != nil {
-		ss.server.o.Observe(Observation{Kind: f.Kind, Code: refusal.Code, Peer: ss.info.Peer, Client: ss.info.Hello.Client, BytesIn: len(f.Body)})
+		ss.server.o.Observe(Observation{Kind: f.Kind, Code: rejection.Code, Peer: ss.info.Peer, Client: ss.info.Hello.Client, BytesIn: len(f.Body)})
 	}
-	_, err := ss.out.send(&Frame{Kind: f.Kind, Flags: FlagResponse | FlagError, Request: f.Request, Body: refusal.AppendTo(nil)})
+	_, err := ss.out.send(&Frame{Kind: f.Kind, Flags: FlagResponse | FlagError, Request: f.Request, Body: rejection.AppendTo(nil)})
 	return err
 }
 
 // serve runs the handler, and makes sure that the request gets a response.
 func (ss *session) serve(r *inFlight) {
 	s := ss.server
-	s.o.Handler.ServeWire(&r.lifetime, &r.request, &r.responder)
-	if !r.responder.answered {
-		refusal := api.Refuse(api.CodeInternal, "request: kind %s got no answer from its handler", r.request.Kind)
-		if r.lifetime.Err() != nil {
-			refusal = api.Refuse(api.CodeOutcomeUnknown, "request: timed out or canceled before a response (retry with the same request ID)")
+	s.o.Handler.ServeWire(&r.ctx, &r.request, &r.responder)
+	if !r.responder.responded {
+		rejection := api.Refuse(api.CodeInternal, "request: kind %s got no answer from its handler", r.request.Kind)
+		if r.ctx.Err() != nil {
+			rejection = api.Refuse(api.CodeOutcomeUnknown, "request: timed out or canceled before a response (retry with the same request ID)")
 		}
-		_ = r.responder.Fail(refusal)
+		_ = r.responder.Fail(rejection)
 	}
 	ss.complete(r)
 }
@@ -354,13 +357,13 @@ func (ss *session) serve(r *inFlight) {
 // complete releases a request that has its final response.
 func (ss *session) complete(r *inFlight) {
 	s := ss.server
-	r.lifetime.end(context.Canceled)
+	r.ctx.end(context.Canceled)
 	ss.finished(len(r.request.Body))
-	if r.tape != nil {
-		r.tape.end()
+	if r.capture != nil {
+		r.capture.end()
 	}
-	if r.lifetime.span != nil {
-		r.lifetime.span.End(failure(r.responder.code))
+	if r.ctx.span != nil {
+		r.ctx.span.End(spanError(r.responder.code))
 	}
 	if s.o.Observe != nil {
 		s.o.Observe(Observation{
@@ -373,19 +376,19 @@ func (ss *session) complete(r *inFlight) {
 
 // queueResponse queues a frame of a response, or returns a channel to wait on first. It frees the request's ID before
 // the last frame can arrive.
-func (ss *session) answer(r *inFlight, f *outgoing, last bool) (room <-chan struct{}, err error) {
-	if room := ss.out.full(); room != nil {
-		return room, nil
+func (ss *session) queueResponse(r *inFlight, f *outgoing, last bool) (writable <-chan struct{}, err error) {
+	if writable := ss.out.full(); writable != nil {
+		return writable, nil
 	}
 	if last {
 		ss.mu.Lock()
 		delete(ss.open, r.request.ID)
 		ss.mu.Unlock()
 	}
-	if f.tape = r.tape; f.tape != nil {
-		f.tape.Code = r.responder.code
+	if f.capture = r.capture; f.capture != nil {
+		f.capture.Code = r.responder.code
 	}
-	room, err = ss.offer(f)
+	writable, err = ss.offer(f)
 	switch {
 	case err == errTooLarge:
 		if last {
@@ -396,33 +399,33 @@ func (ss *session) answer(r *inFlight, f *outgoing, last bool) (room <-chan stru
 		return nil, err
 	case err != nil:
 		return nil, fmt.Errorf("wire: the client is gone: %w", err)
-	case room != nil && !last:
-	case room != nil:
+	case writable != nil && !last:
+	case writable != nil:
 		ss.mu.Lock()
 		ss.open[r.request.ID] = r // the frame was not queued
 		ss.mu.Unlock()
 	default:
 		r.largest = max(r.largest, f.size)
 		if last {
-			ss.makeWay(r)
+			ss.admitWaiting(r)
 		}
 	}
-	return room, nil
+	return writable, nil
 }
 
-func (ss *session) made(r *inFlight) {
+func (ss *session) responseReady(r *inFlight) {
 	ss.mu.Lock()
-	ss.pace.made(r)
+	ss.admission.responseReady(r)
 	ss.mu.Unlock()
 }
 
 // admitWaiting releases r's admission charge, and starts the queued requests that now fit. Call it once r's final
 // response is queued.
-func (ss *session) makeWay(r *inFlight) {
+func (ss *session) admitWaiting(r *inFlight) {
 	ss.mu.Lock()
-	ss.pace.ended(r)
-	for len(ss.pace.waiting) > 0 && ss.out.full() == nil {
-		next := ss.pace.next()
+	ss.admission.ended(r)
+	for len(ss.admission.waiting) > 0 && ss.out.full() == nil {
+		next := ss.admission.next()
 		if next == nil {
 			break
 		}
@@ -435,22 +438,22 @@ func (ss *session) makeWay(r *inFlight) {
 
 // startAdmitterLocked starts a goroutine that admits queued requests even if no request ends: when the client has
 // read its responses, and when the running requests have aged.
-func (ss *session) feedLocked() {
-	if ss.feeding || ss.err != nil {
+func (ss *session) startAdmitterLocked() {
+	if ss.admitting || ss.err != nil {
 		return
 	}
-	ss.feeding = true
+	ss.admitting = true
 	ss.bg.Go(func() {
-		rounds := time.NewTicker(paceRound)
+		rounds := time.NewTicker(admissionRound)
 		defer rounds.Stop()
 		for {
-			for room := ss.out.full(); room != nil; room = ss.out.full() {
-				<-room // closed also when the connection fails
+			for writable := ss.out.full(); writable != nil; writable = ss.out.full() {
+				<-writable // closed also when the connection fails
 			}
 			ss.mu.Lock()
-			next := ss.pace.next()
-			if next == nil && len(ss.pace.waiting) == 0 {
-				ss.feeding = false
+			next := ss.admission.next()
+			if next == nil && len(ss.admission.waiting) == 0 {
+				ss.admitting = false
 				ss.mu.Unlock()
 				return
 			}
@@ -462,7 +465,7 @@ func (ss *session) feedLocked() {
 			select {
 			case <-rounds.C:
 				ss.mu.Lock()
-				ss.pace.age(ss.open)
+				ss.admission.age(ss.open)
 				ss.mu.Unlock()
 			case <-ss.gone:
 			}
@@ -473,39 +476,39 @@ func (ss *session) feedLocked() {
 // minBlockedBytes is how many bytes of responses may wait on any connection. A response of at most smallResponseBytes
 // is never discarded.
 const (
-	fewAnswers  = 1 << 20
-	smallAnswer = 4 << 10
+	minBlockedBytes    = 1 << 20
+	smallResponseBytes = 4 << 10
 )
 
 // chargeBlocked counts the bytes of a response that waits for the outbox; a negative number releases them. It counts
 // nothing and returns false if too many bytes wait already.
-func (ss *session) hoard(bytes int) bool {
+func (ss *session) chargeBlocked(bytes int) bool {
 	s := ss.server
-	mine, all := ss.waiting.Add(int64(bytes)), s.answers.bytes.Add(int64(bytes))
-	if bytes <= smallAnswer || ss.info.Peer {
+	mine, all := ss.blockedBytes.Add(int64(bytes)), s.responses.bytes.Add(int64(bytes))
+	if bytes <= smallResponseBytes || ss.info.Peer {
 		return true
 	}
-	if mine <= fewAnswers || mine <= s.o.MaxConnAnswerBytes && all <= s.o.MaxAnswerBytes {
+	if mine <= minBlockedBytes || mine <= s.o.MaxConnAnswerBytes && all <= s.o.MaxAnswerBytes {
 		return true
 	}
-	ss.waiting.Add(-int64(bytes))
-	s.answers.bytes.Add(-int64(bytes))
+	ss.blockedBytes.Add(-int64(bytes))
+	s.responses.bytes.Add(-int64(bytes))
 	return false
 }
 
 // rejectNow sends an error for a request, regardless of the limits.
-func (ss *session) refuseNow(r *inFlight, refusal *api.Error) {
+func (ss *session) rejectNow(r *inFlight, rejection *api.Error) {
 	ss.mu.Lock()
 	delete(ss.open, r.request.ID)
 	ss.mu.Unlock()
 	// A failed connection needs no response.
-	_, _ = ss.out.send(&Frame{Kind: r.request.Kind, Flags: FlagResponse | FlagError, Request: r.request.ID, Body: refusal.AppendTo(nil)})
-	ss.makeWay(r)
+	_, _ = ss.out.send(&Frame{Kind: r.request.Kind, Flags: FlagResponse | FlagError, Request: r.request.ID, Body: rejection.AppendTo(nil)})
+	ss.admitWaiting(r)
 }
 
 // responseLimit returns the largest frame that the peer accepts. Nodes have their own limit, and every client accepts
 // the protocol's.
-func (ss *session) answerLimit() int {
+func (ss *session) responseLimit() int {
 	if ss.info.Peer {
 		return ss.server.o.MaxFrame
 	}
@@ -518,7 +521,7 @@ func (ss *session) cancel(id uint64) {
 	r := ss.open[id]
 	ss.mu.Unlock()
 	if r != nil {
-		r.lifetime.end(context.Canceled)
+		r.ctx.end(context.Canceled)
 	}
 }
 
@@ -544,7 +547,7 @@ func (ss *session) finishes(r *inFlight) bool {
 // cancelAll cancels the requests in flight. Each still gets its response.
 func (ss *session) cancelAll() {
 	for _, r := range ss.requests() {
-		r.lifetime.end(context.Canceled)
+		r.ctx.end(context.Canceled)
 	}
 }
 
@@ -577,9 +580,9 @@ func (ss *session) expire() {
 	var over []*inFlight
 	var next time.Time
 	for _, r := range ss.open {
-		d := r.lifetime.deadline
+		d := r.ctx.deadline
 		switch {
-		case d.IsZero() || r.lifetime.Err() != nil:
+		case d.IsZero() || r.ctx.Err() != nil:
 		case !d.After(now):
 			over = append(over, r)
 		case next.IsZero() || d.Before(next):
@@ -591,7 +594,7 @@ func (ss *session) expire() {
 	}
 	ss.mu.Unlock()
 	for _, r := range over {
-		r.lifetime.end(context.DeadlineExceeded)
+		r.ctx.end(context.DeadlineExceeded)
 	}
 }
 
@@ -606,15 +609,15 @@ func (ss *session) end(err error) {
 		return
 	}
 	ss.err = err
-	waiting := ss.pace.waiting
-	ss.pace.waiting = nil
+	waiting := ss.admission.waiting
+	ss.admission.waiting = nil
 	close(ss.gone)
 	ss.mu.Unlock()
 	_ = ss.nc.Close() // the connection has already failed
 	ss.out.fail(err)
 	for _, r := range ss.requests() {
 		if !ss.finishes(r) {
-			r.lifetime.end(context.Canceled)
+			r.ctx.end(context.Canceled)
 		}
 	}
 	for _, r := range waiting {
@@ -641,8 +644,8 @@ const lingerTimeout = time.Second
 
 // rejectConn sends the error that ends the connection. Closing a socket with unread input can discard its output, so
 // some input is read and discarded first.
-func (ss *session) refuse(e *refusedError) {
-	f := Frame{Kind: e.kind, Flags: FlagResponse | FlagError, Request: e.request, Body: e.refusal.AppendTo(nil)}
+func (ss *session) rejectConn(e *rejectionError) {
+	f := Frame{Kind: e.kind, Flags: FlagResponse | FlagError, Request: e.request, Body: e.rejection.AppendTo(nil)}
 	if _, err := ss.out.send(&f); err != nil {
 		return
 	}
@@ -656,13 +659,13 @@ func (ss *session) refuse(e *refusedError) {
 }
 
 // connProgress is a connection's state at the watchdog's last check.
-type watched struct {
+type connProgress struct {
 	frames       uint64 // frames read when the present one began
 	received     uint64
 	frameSince   time.Time // zero: between frames
 	receiveSince time.Time
 
-	known bool // the client has logged in, or need not
+	loggedIn bool // the client has logged in, or need not
 
 	written    uint64
 	mark       uint64    // end of what was queued at markSince
@@ -671,13 +674,13 @@ type watched struct {
 }
 
 // stalled reports whether the peer should be dropped. Only the watchdog calls it.
-func (ss *session) stalled(now time.Time, patience time.Duration) bool {
+func (ss *session) stalled(now time.Time, writeTimeout time.Duration) bool {
 	o := &ss.server.o
-	w := &ss.watch
+	w := &ss.progress
 	if !ss.greeted.Load() {
 		return now.Sub(ss.began) > o.HelloTimeout
 	}
-	if w.known = w.known || o.Stranger == nil || ss.info.Peer || !o.Stranger(&ss.info); !w.known && now.Sub(ss.began) > o.LoginTimeout {
+	if w.loggedIn = w.loggedIn || o.Stranger == nil || ss.info.Peer || !o.Stranger(&ss.info); !w.loggedIn && now.Sub(ss.began) > o.LoginTimeout {
 		return true
 	}
 	frames, received := ss.in.frames.Load(), ss.in.received.Load()
@@ -705,5 +708,5 @@ func (ss *session) stalled(now time.Time, patience time.Duration) bool {
 		w.writeSince = now
 	}
 	w.written = written
-	return now.Sub(w.writeSince) > patience || now.Sub(w.markSince) > o.FrameTimeout
+	return now.Sub(w.writeSince) > writeTimeout || now.Sub(w.markSince) > o.FrameTimeout
 }

@@ -128,9 +128,9 @@ func (k *Keys) listAdded() {
 		k.list = append(k.list, k.buf[a.start:a.payload:a.payload])
 	}
 	if len(k.list) > 1 {
-		k.Traits |= Many
+		k.Traits |= Multikey
 	}
 	if k.exact && len(k.list) > MaxKeys {
-		k.Traits |= Wild
+		k.Traits |= Overflow
 	}
 }

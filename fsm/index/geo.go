@@ -162,18 +162,18 @@ func (g *Geo) Keys(x *Index, k *Keys, body doc.Raw) {
 	if !located {
 		return
 	}
-	most := max(MaxKeys, len(parts[g.Fields[0]])) // the locations of one field take as much space in the document
+	limit := max(MaxKeys, len(parts[g.Fields[0]])) // the locations of one field take as much space in the document
 	for i := range parts {
 		if parts[i] == nil {
 			if _, array := x.fields[i].plain(body); array {
-				k.Traits |= Many
+				k.Traits |= Multikey
 			}
 			x.Each(i, body, func(v doc.Raw) { parts[i] = append(parts[i], x.AppendField(nil, i, v, k)) })
 			parts[i] = distinct(parts[i])
 		}
-		if combinations *= len(parts[i]); combinations > most || combinations > MaxKeys && len(parts) > 1 {
-			k.Traits |= Many | Wild
-			k.Add(Any, nil)
+		if combinations *= len(parts[i]); combinations > limit || combinations > MaxKeys && len(parts) > 1 {
+			k.Traits |= Multikey | Overflow
+			k.Add(OverflowKey, nil)
 			return
 		}
 	}

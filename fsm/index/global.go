@@ -43,11 +43,11 @@ func (x *Index) HasArrayInRest(id string, body doc.Raw) bool {
 	}
 	var keys Keys
 	x.rest.keysOf(&keys, id, body)
-	return keys.Traits&Many != 0
+	return keys.Traits&Multikey != 0
 }
 
 // MayBeTruncated reports whether a field of a key may have been truncated.
-func (x *Index) MayBeCut(key []byte) bool { return len(key) >= x.share }
+func (x *Index) MayBeTruncated(key []byte) bool { return len(key) >= x.maxFieldBytes }
 
 // HoldsAllMatches reports whether every document that a query finds under a key, other than null, has that key
 // among its Values. $type and a number in a path are narrower for a constraint than for a query.
@@ -64,7 +64,7 @@ func (x *Index) Entries(id string, body doc.Raw) (all []Entry, ok bool) {
 	var keys, firsts Keys
 	x.KeysOf(&keys, id, body)
 	x.first.KeysOf(&firsts, id, body)
-	if keys.Traits&Wild != 0 {
+	if keys.Traits&Overflow != 0 {
 		return nil, false
 	}
 	for _, key := range keys.list {
@@ -72,7 +72,7 @@ func (x *Index) Entries(id string, body doc.Raw) (all []Entry, ok bool) {
 		// that is not above it.
 		i := sort.Search(len(firsts.list), func(i int) bool { return bytes.Compare(firsts.list[i], key) > 0 })
 		first := firsts.list[i-1]
-		if !x.nothing(first) {
+		if !x.isNullish(first) {
 			all = append(all, Entry{First: first, Rest: key[len(first):]})
 		}
 	}
@@ -80,10 +80,10 @@ func (x *Index) Entries(id string, body doc.Raw) (all []Entry, ok bool) {
 }
 
 // isNullish reports whether a key of the first field is that of null or of a missing field.
-func (x *Index) nothing(first []byte) bool {
+func (x *Index) isNullish(first []byte) bool {
 	class := first[0]
 	if x.spec.Fields[0].Descending {
 		class = ^class
 	}
-	return class >= Nothing.From[0] && class < Nothing.To[0]
+	return class >= Nullish.From[0] && class < Nullish.To[0]
 }

@@ -24,23 +24,23 @@ const (
 )
 
 // OverflowKey is the only key of a document that would have too many. It sorts before all other keys.
-var Any = []byte{0}
+var OverflowKey = []byte{0}
 
 // Index is a parsed index definition. It is read only and safe for concurrent use.
 type Index struct {
-	spec    api.IndexSpec
-	kind    Kind
-	fields  []path
-	partial Condition
-	share   int              // maximum length of one field's key
-	order   *collation.Order // collation of strings; nil: binary
-	wild    *wildcard        // nil: not a wildcard index
-	first   *Index           // of a global index: see First
-	rest    *Index           // of a global index: see Rest
-	stored  Part             // nil: entries store nothing
-	reads   []string         // of a Reader; nil: it may read any field
-	timed   []string         // of an index with times: the top-level fields that it reads; otherwise nil
-	byID    bool             // a field or the filter reads _id
+	spec          api.IndexSpec
+	kind          Kind
+	fields        []path
+	partial       Condition
+	maxFieldBytes int              // maximum length of one field's key
+	order         *collation.Order // collation of strings; nil: binary
+	wild          *wildcard        // nil: not a wildcard index
+	first         *Index           // of a global index: see First
+	rest          *Index           // of a global index: see Rest
+	stored        Part             // nil: entries store nothing
+	reads         []string         // of a Reader; nil: it may read any field
+	timed         []string         // of an index with times: the top-level fields that it reads; otherwise nil
+	byID          bool             // a field or the filter reads _id
 	// exact is set if the keys are those that a unique index compares. Otherwise a document may have more keys, so
 	// that queries find it.
 	exact bool
@@ -59,7 +59,7 @@ func New(spec *api.IndexSpec) (*Index, error) {
 	case len(spec.Fields) == 1 && spec.Fields[0].Path == doc.FieldID && spec.Kind == Ordered && (spec.Version < Version2 || len(spec.Collation) == 0):
 		return nil, CheckPath(doc.FieldID)
 	}
-	x := &Index{spec: *spec, share: MaxKeyBytes / len(spec.Fields), maxKeys: MaxKeys}
+	x := &Index{spec: *spec, maxFieldBytes: MaxKeyBytes / len(spec.Fields), maxKeys: MaxKeys}
 	if err := x.readKind(); err != nil {
 		return nil, err
 	}
@@ -134,12 +134,12 @@ type Traits uint8
 
 // Bits of Traits. They are on disk.
 const (
-	Many Traits = 1 << 0
-	Cut  Traits = 1 << 1
-	Wild Traits = 1 << 2
+	Multikey  Traits = 1 << 0
+	Truncated Traits = 1 << 1
+	Overflow  Traits = 1 << 2
 	// Lossy does not affect which documents a scan finds. It means that a key does not preserve the encoding of its
 	// value: 1.0 has the key of 1.
-	Alike Traits = 1 << 7
+	Lossy Traits = 1 << 7
 )
 
 // Keys holds one document's keys in an index, sorted and without duplicates. It can be reused for the next document.
@@ -197,7 +197,7 @@ func (x *Index) keysOf(k *Keys, id string, body doc.Raw) {
 type ordered struct{}
 
 func (ordered) Keys(x *Index, k *Keys, body doc.Raw) {
-	there := false
+	found := false
 	for i := range x.fields {
 		v, array := x.fields[i].plain(body)
 		if array && x.version1() {
@@ -208,10 +208,10 @@ func (ordered) Keys(x *Index, k *Keys, body doc.Raw) {
 			x.elementKeys(k, body)
 			return
 		}
-		there = there || v != nil
+		found = found || v != nil
 		k.buf = x.appendField(k.buf, i, v, &k.Traits)
 	}
-	if there || !x.spec.Sparse {
+	if found || !x.spec.Sparse {
 		k.list = append(k.list, k.buf)
 	}
 }
@@ -222,16 +222,16 @@ func (x *Index) appendField(dst []byte, field int, v doc.Raw, t *Traits) []byte 
 		v = null
 	}
 	start := len(dst)
-	if !told(v) {
-		*t |= Alike
+	if !roundTrips(v) {
+		*t |= Lossy
 	}
 	dst = x.appendKey(dst, v)
 	if x.spec.Fields[field].Hashed {
 		return appendHash(dst[:start], dst[start:])
 	}
-	if len(dst)-start > x.share {
-		dst = dst[:start+x.share]
-		*t |= Cut
+	if len(dst)-start > x.maxFieldBytes {
+		dst = dst[:start+x.maxFieldBytes]
+		*t |= Truncated
 	}
 	if x.spec.Fields[field].Descending {
 		for i := start; i < len(dst); i++ {
@@ -243,13 +243,13 @@ func (x *Index) appendField(dst []byte, field int, v doc.Raw, t *Traits) []byte 
 
 // arrayKeys computes the keys of a document with arrays in Version1: one for each combination of its fields' values.
 func (x *Index) arrayKeys(k *Keys, body doc.Raw) {
-	k.Traits, k.list = Many, k.list[:0]
-	there, combinations := false, 1
+	k.Traits, k.list = Multikey, k.list[:0]
+	found, combinations := false, 1
 	values := make([][][]byte, len(x.fields))
 	for i := range x.fields {
 		sorted := 0 // length of the prefix of values[i] that is sorted and has no duplicates
 		x.fields[i].each(body, func(v doc.Raw) {
-			there = there || v != nil
+			found = found || v != nil
 			if len(values[i]) > 2*x.maxKeys {
 				return // the traits are those of the values up to here, in every build
 			}
@@ -267,12 +267,12 @@ func (x *Index) arrayKeys(k *Keys, body doc.Raw) {
 		values[i] = distinct(values[i])
 		combinations *= min(len(values[i]), x.maxKeys+1)
 		if combinations > x.maxKeys {
-			k.Traits |= Wild
-			k.list = append(k.list, Any)
+			k.Traits |= Overflow
+			k.list = append(k.list, OverflowKey)
 			return
 		}
 	}
-	if !there && x.spec.Sparse {
+	if !found && x.spec.Sparse {
 		return
 	}
 	size := 0
@@ -282,8 +282,8 @@ func (x *Index) arrayKeys(k *Keys, body doc.Raw) {
 		}
 	}
 	if size > MaxValuesBytes {
-		k.Traits |= Wild
-		k.list = append(k.list, Any)
+		k.Traits |= Overflow
+		k.list = append(k.list, OverflowKey)
 		return
 	}
 	k.list = append(k.list, nil)
@@ -312,16 +312,16 @@ func (x *Index) AppendRange(prefix []byte, field int, r Range) Range {
 		from = appendHash(nil, r.From) // r is a point: hashed fields serve only equality
 		to = After(from)
 	}
-	if len(from) > x.share {
-		from = from[:x.share]
+	if len(from) > x.maxFieldBytes {
+		from = from[:x.maxFieldBytes]
 	}
-	if len(to) > x.share {
-		to = After(to[:x.share])
+	if len(to) > x.maxFieldBytes {
+		to = After(to[:x.maxFieldBytes])
 	}
 	if x.spec.Fields[field].Descending {
 		from, to = After(inverted(to)), After(inverted(from))
 		if r.Point {
-			from = inverted(r.From[:min(len(r.From), x.share)])
+			from = inverted(r.From[:min(len(r.From), x.maxFieldBytes)])
 		}
 	}
 	return Range{From: slices.Concat(prefix, from), To: slices.Concat(prefix, to), Point: r.Point, Whole: r.Point && field == len(x.spec.Fields)-1}

@@ -54,7 +54,7 @@ func (x *Index) Each(field int, body doc.Raw, fn func(doc.Raw)) { x.fields[field
 
 // AddKey adds the key of a derived value, such as a word or a cell. AppendRange with field 0 finds it.
 func (x *Index) AddKey(k *Keys, v doc.Raw) {
-	if k.Traits&Wild != 0 {
+	if k.Traits&Overflow != 0 {
 		return
 	}
 	key := x.appendField(nil, 0, v, &k.Traits)
@@ -62,10 +62,10 @@ func (x *Index) AddKey(k *Keys, v doc.Raw) {
 		k.list = slices.Insert(k.list, i, key)
 	}
 	if len(k.list) > 1 {
-		k.Traits |= Many
+		k.Traits |= Multikey
 	}
 	if len(k.list) > MaxKeys {
-		k.Traits, k.list = k.Traits|Wild, append(k.list[:0], Any)
+		k.Traits, k.list = k.Traits|Overflow, append(k.list[:0], OverflowKey)
 	}
 }
 
@@ -184,9 +184,9 @@ func appendHash(dst, key []byte) []byte {
 // MaxValues or MaxValuesBytes.
 func (x *Index) Values(k *Keys, id string, body doc.Raw) (ok bool) {
 	whole := *x
-	whole.share, whole.exact, whole.maxKeys = math.MaxInt, true, MaxValues
+	whole.maxFieldBytes, whole.exact, whole.maxKeys = math.MaxInt, true, MaxValues
 	whole.keysOf(k, id, body)
-	return k.Traits&Wild == 0
+	return k.Traits&Overflow == 0
 }
 
 // wildcard selects the paths of a wildcard index.
@@ -301,7 +301,7 @@ func (x *Index) Covers(path string) bool {
 		return false
 	}
 	for name := range strings.SplitSeq(path, ".") {
-		if _, place := doc.ParseIndex(name); place {
+		if _, isPosition := doc.ParseIndex(name); isPosition {
 			return false
 		}
 	}
@@ -322,14 +322,14 @@ func (x *Index) AtPath(path string, r Range) Range {
 	if len(before) > maxWildPath {
 		return Range{From: All.To, To: All.To} // such documents have OverflowKey
 	}
-	return x.AppendRange(before, 0, Range{From: cut(r.From, len(before)), To: cutEnd(r.To, len(before)), Point: r.Point})
+	return x.AppendRange(before, 0, Range{From: truncate(r.From, len(before)), To: truncateEnd(r.To, len(before)), Point: r.Point})
 }
 
-func cut(key []byte, before int) []byte { return key[:min(len(key), MaxKeyBytes-before)] }
+func truncate(key []byte, before int) []byte { return key[:min(len(key), MaxKeyBytes-before)] }
 
-func cutEnd(key []byte, before int) []byte {
+func truncateEnd(key []byte, before int) []byte {
 	if len(key) > MaxKeyBytes-before {
-		return After(cut(key, before))
+		return After(truncate(key, before))
 	}
 	return key
 }
@@ -351,7 +351,7 @@ func (allPaths) Keys(x *Index, k *Keys, body doc.Raw) {
 		}
 		if k.buf = x.appendKey(k.buf, v); len(k.buf)-start > MaxKeyBytes {
 			k.buf = k.buf[:start+MaxKeyBytes]
-			k.Traits |= Cut
+			k.Traits |= Truncated
 		}
 		k.list = append(k.list, k.buf[start:len(k.buf):len(k.buf)])
 		if len(k.list) == 2*MaxKeys {
@@ -377,7 +377,7 @@ func (allPaths) Keys(x *Index, k *Keys, body doc.Raw) {
 				one(path, v)
 				continue
 			}
-			k.Traits |= Many
+			k.Traits |= Multikey
 			if v.Len() == 0 && x.wild.has(path) {
 				add(path, undefined)
 			}
@@ -388,7 +388,7 @@ func (allPaths) Keys(x *Index, k *Keys, body doc.Raw) {
 	}
 	walk("", body)
 	if k.list = distinct(k.list); full || len(k.list) > MaxKeys {
-		k.Traits |= Many | Wild
-		k.list = append(k.list[:0], Any)
+		k.Traits |= Multikey | Overflow
+		k.list = append(k.list[:0], OverflowKey)
 	}
 }

@@ -32,13 +32,13 @@ func TestLongArray(t *testing.T) {
 			baseline = testutil.CPUTime(func() { x.KeysOf(new(Keys), "x", body) })
 		}
 		testutil.CostsAtMost(t, 20, baseline, fmt.Sprint(tc.values, " values"), func() { x.KeysOf(&k, "x", body) })
-		keys, traits := tc.values, Many
+		keys, traits := tc.values, Multikey
 		if tc.values > MaxKeys {
-			keys, traits = 1, Many|Wild
+			keys, traits = 1, Multikey|Overflow
 		}
 		// Traits are replicated. They are those of the elements up to the one behind the 2000th value.
 		if tc.alike > 0 && (tc.values < 2*MaxKeys || tc.alike <= 2*MaxKeys) {
-			traits |= Alike
+			traits |= Lossy
 		}
 		if len(k.List()) != keys || k.Traits != traits {
 			t.Errorf("%d values: %d keys and traits %x, want %d and %x", tc.values, len(k.List()), k.Traits, keys, traits)

@@ -32,7 +32,7 @@ const maxCombined = 100 * MaxKeys
 
 // elementKeys is arrayKeys for Version2.
 func (x *Index) elementKeys(k *Keys, body doc.Raw) {
-	k.Traits, k.list = Many, k.list[:0]
+	k.Traits, k.list = Multikey, k.list[:0]
 	isPosition := func(i int) bool { return i >= 0 }
 	simple := len(x.fields) == 1 && !x.spec.Sparse && !slices.ContainsFunc(x.fields[0].index, isPosition)
 	if simple && x.pathKeys(k, body, x.fields[0].names) {
@@ -71,7 +71,7 @@ func (x *Index) pathKeys(k *Keys, v doc.Raw, names []string) (fits bool) {
 
 // expandedKeys is elementKeys for any index.
 func (x *Index) expandedKeys(k *Keys, body doc.Raw) {
-	k.Traits, k.list = Many, k.list[:0]
+	k.Traits, k.list = Multikey, k.list[:0]
 	all := make([]cursor, len(x.fields))
 	for i := range all {
 		all[i].field = i
@@ -79,8 +79,8 @@ func (x *Index) expandedKeys(k *Keys, body doc.Raw) {
 	e := expansion{Index: x, traits: &k.Traits}
 	tuples := e.members(body, all)
 	if e.overflow {
-		k.Traits |= Wild
-		k.list = append(k.list, Any)
+		k.Traits |= Overflow
+		k.list = append(k.list, OverflowKey)
 		return
 	}
 	if x.spec.Sparse && !slices.ContainsFunc(tuples, func(t tuple) bool { return t.found }) {
@@ -183,25 +183,25 @@ func (e *expansion) array(array doc.Raw, at []cursor) []tuple {
 
 // union is a set of tuples of the same fields.
 type union struct {
-	tuples []tuple
-	place  map[string]int // in tuples, by key
-	size   int
+	tuples   []tuple
+	position map[string]int // in tuples, by key
+	size     int
 }
 
 func (e *expansion) add(u *union, tuples []tuple) {
-	if u.place == nil {
-		u.place = map[string]int{}
+	if u.position == nil {
+		u.position = map[string]int{}
 	}
 	for _, t := range tuples {
 		if e.overflow {
 			return
 		}
 		key := string(slices.Concat(t.parts...))
-		if i, again := u.place[key]; again {
+		if i, again := u.position[key]; again {
 			u.tuples[i].found = u.tuples[i].found || t.found
 			continue
 		}
-		u.place[key] = len(u.tuples)
+		u.position[key] = len(u.tuples)
 		u.tuples, u.size = append(u.tuples, t), u.size+len(key)
 		e.overflow = len(u.tuples) > e.maxKeys || u.size > MaxValuesBytes
 	}

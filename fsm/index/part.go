@@ -83,6 +83,6 @@ func (p Part) appendMap(dst []byte, v doc.Raw) []byte {
 			dst = append(dst, v[it.Start():it.End()]...)
 		}
 	}
-	var room [5]byte
-	return slices.Replace(dst, start, start+1, doc.AppendMapHead(room[:0], n)...)
+	var buf [5]byte
+	return slices.Replace(dst, start, start+1, doc.AppendMapHead(buf[:0], n)...)
 }

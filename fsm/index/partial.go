@@ -112,7 +112,7 @@ func (x *Index) readOperator(c *Condition, operator string, v doc.Raw) error {
 	case compares:
 		return x.addRange(c, op, v)
 	case operator == "$exists" && on && x.version1():
-		c.ranges, c.nullable = []Range{Something}, true
+		c.ranges, c.nullable = []Range{NonNull}, true
 	case x.version1():
 		return fmt.Errorf("it cannot have %.20s (use $eq, $lt, $lte, $gt, $gte, {$exists: true} or $and)", operator)
 	case operator == "$exists" && (on || isNumber(v) && doc.Compare(v, doc.AppendInt(nil, 0)) != 0):
@@ -166,7 +166,7 @@ func (x *Index) Satisfying(op Op, v doc.Raw) (r Range, ok bool) {
 	case isNumber(v): // nothing is above or below NaN
 		return Range{}, true
 	case kind == doc.KindNull && (op == LessOrEqual || op == GreaterOrEqual):
-		return Nothing, true
+		return Nullish, true
 	case kind == doc.KindMinKey || kind == doc.KindMaxKey:
 		return comparedIn(op, key, All), true
 	}

@@ -43,9 +43,9 @@ var (
 	// All has the keys of all values.
 	All = Range{From: []byte{lowest}, To: []byte{highest}}
 	// Nullish has the keys of null, undefined, empty arrays and missing fields.
-	Nothing = Range{From: []byte{classMissing}, To: []byte{classNull + 1}}
+	Nullish = Range{From: []byte{classMissing}, To: []byte{classNull + 1}}
 	// NonNull has the keys above those.
-	Something = Range{From: []byte{classNull + 1}, To: []byte{highest}}
+	NonNull = Range{From: []byte{classNull + 1}, To: []byte{highest}}
 	// Null is Nullish without undefined and empty arrays.
 	Null = Range{From: []byte{classNull}, To: []byte{classNull + 1}}
 )
@@ -55,7 +55,7 @@ var (
 func Compared(op Op, v doc.Raw) (r Range, ok bool) {
 	switch v.Kind() {
 	case doc.KindNull:
-		return Nothing, op == Equal || op == LessOrEqual || op == GreaterOrEqual
+		return Nullish, op == Equal || op == LessOrEqual || op == GreaterOrEqual
 	case doc.KindInt, doc.KindFloat, doc.KindDecimal, doc.KindString, doc.KindMap, doc.KindBytes, doc.KindBinary,
 		doc.KindObjectID, doc.KindBool, doc.KindTime, doc.KindMongoTime:
 	default:
@@ -122,7 +122,7 @@ func (r *Range) Within(o *Range) bool {
 
 // Intersect returns the intersection of two ranges. If further fields follow, that may be only a part of a point's
 // keys.
-func Both(a, b Range) Range {
+func Intersect(a, b Range) Range {
 	if a.Point && a.Within(&b) {
 		return a
 	}

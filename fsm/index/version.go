@@ -49,8 +49,8 @@ func (x *Index) PerElement() bool { return !x.version1() }
 
 // checkPart checks the encoding of a filter, a collation or a projection.
 func checkPart(s *api.IndexSpec, part doc.Raw, depth int) error {
-	_, most := limits(s.Version)
-	return doc.Check(part, doc.Limits{Form: doc.Form2, MaxBytes: most, MaxDepth: depth})
+	_, limit := limits(s.Version)
+	return doc.Check(part, doc.Limits{Form: doc.Form2, MaxBytes: limit, MaxDepth: depth})
 }
 
 // checkField is CheckPath for a field of the key or of the filter.

@@ -54,7 +54,7 @@ func (c *columnRows) bytes() int64 {
 
 // ColumnKey identifies a column.
 type ColumnKey struct {
-	Life       uint64 // of the group's state on this node; see ColumnMemory.NewGeneration
+	Generation uint64 // of the group's state on this node; see ColumnMemory.NewGeneration
 	Partition  placement.PartitionID
 	Since      placement.Epoch // the epoch from which the group owns the partition
 	Collection placement.CollectionID
@@ -70,15 +70,15 @@ func (k *ColumnKey) sameRead(o *ColumnKey) bool {
 // used for a minute, and those of other reads that were never used. It keeps the rest: otherwise a collection that
 // does not fit would evict each column before the next read needs it. It is safe for concurrent use.
 type ColumnMemory struct {
-	most int64
+	maxBytes int64
 
-	mu    sync.Mutex
-	all   map[ColumnKey]*keptColumn // guarded by mu
-	read  map[uint64]struct{}       // guarded by mu; hashes of the keys that NoteRead was given
-	used  int64                     // guarded by mu; by columns and by builders
-	full  time.Time                 // guarded by mu; when an eviction last freed too little
-	life  uint64                    // guarded by mu
-	stats ColumnStats               // guarded by mu
+	mu         sync.Mutex
+	all        map[ColumnKey]*keptColumn // guarded by mu
+	read       map[uint64]struct{}       // guarded by mu; hashes of the keys that NoteRead was given
+	used       int64                     // guarded by mu; by columns and by builders
+	full       time.Time                 // guarded by mu; when an eviction last freed too little
+	generation uint64                    // guarded by mu
+	stats      ColumnStats               // guarded by mu
 }
 
 type keptColumn struct {
@@ -108,11 +108,11 @@ func (m *ColumnMemory) Stats() ColumnStats {
 }
 
 // NewGeneration returns an unused value for ColumnKey.Generation.
-func (m *ColumnMemory) NewLife() uint64 {
+func (m *ColumnMemory) NewGeneration() uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.life++
-	return m.life
+	m.generation++
+	return m.generation
 }
 
 // Get returns a cached column, or nil.
@@ -188,7 +188,7 @@ func (m *ColumnMemory) reserve(of *ColumnKey, bytes int64) bool {
 }
 
 func (m *ColumnMemory) reserveLocked(of *ColumnKey, bytes int64) bool {
-	fits := func() bool { return bytes <= 0 || m.used+bytes <= m.most }
+	fits := func() bool { return bytes <= 0 || m.used+bytes <= m.maxBytes }
 	if !fits() && time.Since(m.full) > time.Second {
 		for k, c := range m.all {
 			if time.Since(c.last) > columnIdle || !c.used && !k.sameRead(of) {

@@ -13,7 +13,7 @@ import (
 // fills it. It drops the others.
 func TestColumnMemoryIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &ColumnMemory{most: 40 << 10, all: map[ColumnKey]*keptColumn{}} // three columns
+		m := &ColumnMemory{maxBytes: 40 << 10, all: map[ColumnKey]*keptColumn{}} // three columns
 		for n, step := range []struct {
 			after  time.Duration
 			column string // fields and partition
@@ -31,7 +31,7 @@ func TestColumnMemoryIsBounded(t *testing.T) {
 			if !known {
 				makeColumn(t, m, k)
 			}
-			if used := m.Stats().Bytes; known != step.known || used > m.most {
+			if used := m.Stats().Bytes; known != step.known || used > m.maxBytes {
 				t.Errorf("step %d: the column %s is known: %v; %d bytes are used", n, step.column, known, used)
 			}
 		}

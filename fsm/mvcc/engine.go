@@ -105,13 +105,13 @@ type Engine struct {
 	opened atomic.Bool
 	// abandoned is closed by Abandon. It releases the goroutines that wait for the process to exit after a fatal
 	// error.
-	gone chan struct{}
+	abandoned chan struct{}
 
 	// open is held for reading while the engine is in use. Close takes it for writing, so that it waits for readers
 	// before it closes the files.
-	open   sync.RWMutex
-	closed bool // guarded by open
-	over   bool // guarded by open
+	open        sync.RWMutex
+	closed      bool // guarded by open
+	filesClosed bool // guarded by open
 
 	// flushMu is held during a flush. flushes counts the started flushes, so that concurrent callers can share one.
 	flushMu  sync.Mutex
@@ -140,15 +140,15 @@ var ErrDamagedTable = errors.New("damaged table")
 
 // OpenEngine opens or creates the engine in dir.
 func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
-	e := &Engine{dir: dir, opts: opts.withDefaults(), broken: make(chan struct{}), gone: make(chan struct{})}
+	e := &Engine{dir: dir, opts: opts.withDefaults(), broken: make(chan struct{}), abandoned: make(chan struct{})}
 	if err := vfs.MakeDir(e.opts.FS, dir); err != nil {
 		return nil, fmt.Errorf("state engine: %w", err)
 	}
 	e.newest = newNewestMemory(e.opts.NewestBytes)
-	e.columns = &ColumnMemory{most: e.opts.NewestBytes / 4, all: map[ColumnKey]*keptColumn{}}
-	e.ids = &ResidentMemory{most: e.opts.NewestBytes / 4, all: map[*Residence]func(){}}
-	e.images = &ResidentMemory{most: e.opts.NewestBytes / 2, all: map[*Residence]func(){}}
-	e.resident = &ResidentMemory{most: 2 * e.opts.NewestBytes, all: map[*Residence]func(){}}
+	e.columns = &ColumnMemory{maxBytes: e.opts.NewestBytes / 4, all: map[ColumnKey]*keptColumn{}}
+	e.ids = &ResidentMemory{maxBytes: e.opts.NewestBytes / 4, all: map[*Reservation]func(){}}
+	e.images = &ResidentMemory{maxBytes: e.opts.NewestBytes / 2, all: map[*Reservation]func(){}}
+	e.resident = &ResidentMemory{maxBytes: 2 * e.opts.NewestBytes, all: map[*Reservation]func(){}}
 	e.po = pebbleOptions(e)
 	values, err := e.valueFiles()
 	if err == nil {
@@ -300,15 +300,15 @@ func (e *Engine) FS() vfs.FS { return e.opts.FS }
 // may be called only after Abandon. If a fatal error occurs during the flush, Close returns an error and leaves the
 // files open. It may then be called again after Abandon.
 func (e *Engine) Close() error {
-	defer e.pacer.hurry()()
+	defer e.pacer.suspend()()
 	e.open.Lock()
 	defer e.open.Unlock()
-	if e.over {
+	if e.filesClosed {
 		return nil
 	}
 	abandoned := false
 	select {
-	case <-e.gone:
+	case <-e.abandoned:
 		abandoned = true
 	default:
 	}
@@ -319,7 +319,7 @@ func (e *Engine) Close() error {
 			return err
 		}
 	}
-	e.closed, e.over = true, true
+	e.closed, e.filesClosed = true, true
 	return errors.Join(err, dbOf(e).Close())
 }
 
@@ -342,7 +342,7 @@ func (e *Engine) lastFlush() error {
 // Abandon releases the goroutines that have met a fatal error and wait for the process to exit. It is for a process
 // that keeps running, and may call Close afterwards. The files must be unreachable by then, because these goroutines
 // would write to them.
-func (e *Engine) Abandon() { close(e.gone) }
+func (e *Engine) Abandon() { close(e.abandoned) }
 
 // acquire keeps the engine open until release. It fails instead of waiting for a pending Close, because its caller
 // may hold what Close waits for.
@@ -463,7 +463,7 @@ func (e *Engine) replace(g placement.GroupID, paths []string) error {
 		return err
 	}
 	defer e.release()
-	defer e.pacer.hurry()()
+	defer e.pacer.suspend()()
 	start, end := GroupSpan(g)
 	_, err := dbOf(e).IngestAndExcise(context.Background(), paths, nil, nil, pebble.KeyRange{Start: start, End: end})
 	return err
@@ -475,7 +475,7 @@ func (e *Engine) RemoveGroup(g placement.GroupID) error {
 	if err := e.acquire(); err != nil {
 		return err
 	}
-	defer e.pacer.hurry()()
+	defer e.pacer.suspend()()
 	err := dbOf(e).Flush()
 	if e.release(); err != nil {
 		return err
@@ -500,7 +500,7 @@ func (l engineLogger) Errorf(format string, args ...any) {
 func (l engineLogger) Fatalf(format string, args ...any) {
 	l.e.die(fmt.Errorf(format, args...))
 	if l.e.opened.Load() {
-		<-l.e.gone
+		<-l.e.abandoned
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 // having no suffix: the middle of one may look like the end of an ID, so Split could not find the timestamp.
 const (
 	entryFormat    = 1
-	entryGone      = 1 << 0
+	entryDeleted   = 1 << 0
 	entryStores    = 1 << 1
 	entryHeader    = headerBytes + 4
 	entryTail      = 4 + 2 // partition, and the end of an empty ID
@@ -33,7 +33,7 @@ type Entry struct {
 	Key       []byte // the indexed key
 	Partition placement.PartitionID
 	Time      hlc.Timestamp
-	Gone      bool // a tombstone: the document no longer has the key
+	Deleted   bool // a tombstone: the document no longer has the key
 	Stored    []byte
 	id        []byte // escaped, as in the row's key
 }
@@ -70,7 +70,7 @@ func EntryID(rest []byte) (string, error) {
 func AppendEntryValue(dst []byte, key []byte, gone bool, stored []byte) []byte {
 	flags := byte(0)
 	if gone {
-		flags = entryGone
+		flags = entryDeleted
 	}
 	if len(stored) > 0 {
 		flags |= entryStores
@@ -101,7 +101,7 @@ func (e *Entry) decode(rest, value []byte) (err error) {
 	if err != nil {
 		return err
 	}
-	e.Gone, e.Stored = gone, stored
+	e.Deleted, e.Stored = gone, stored
 	rest = rest[entryHeader-groupBytes : len(rest)-suffixBytes-2]
 	if n == 0 || n+4 > len(rest) {
 		return fmt.Errorf("%w: an index entry whose key has %d bytes: %x", ErrDamaged, n, rest)
@@ -118,14 +118,14 @@ func decodeEntryValue(b []byte) (keyLen int, gone bool, stored []byte, err error
 	if len(b) > 0 && b[0] > entryFormat {
 		return 0, false, nil, fmt.Errorf("mvcc: index entry of format %d: %w", b[0], ErrNewer)
 	}
-	if len(b) < 3 || b[0] != entryFormat || b[1]&^(entryGone|entryStores) != 0 {
+	if len(b) < 3 || b[0] != entryFormat || b[1]&^(entryDeleted|entryStores) != 0 {
 		return 0, false, nil, fmt.Errorf("mvcc: index entry %.100x: %w", b, ErrDamaged)
 	}
 	n, size := binary.Uvarint(b[2:])
 	if size <= 0 || n > 1<<20 || (len(b) > 2+size) != (b[1]&entryStores != 0) {
 		return 0, false, nil, fmt.Errorf("mvcc: index entry %.100x: %w", b, ErrDamaged)
 	}
-	return int(n), b[1]&entryGone != 0, b[2+size:], nil
+	return int(n), b[1]&entryDeleted != 0, b[2+size:], nil
 }
 
 // IndexSpan returns the span of all entries of an index.

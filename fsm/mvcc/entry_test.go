@@ -24,7 +24,7 @@ func FuzzDecodeEntry(f *testing.F) {
 			return
 		}
 		again := AppendTime(AppendEntry(nil, 7, e.Index, e.Key, e.Partition, e.ID()), e.Time)[groupBytes:]
-		if !bytes.Equal(again, key) || !bytes.Equal(AppendEntryValue(nil, e.Key, e.Gone, e.Stored), value) {
+		if !bytes.Equal(again, key) || !bytes.Equal(AppendEntryValue(nil, e.Key, e.Deleted, e.Stored), value) {
 			t.Fatalf("%x %x decodes to %+v, which is %x", key, value, e, again)
 		}
 	})
@@ -69,9 +69,11 @@ func TestEntriesAtATime(t *testing.T) {
 	for at := range uint64(22) {
 		for _, reverse := range []bool{false, true} {
 			n := 0
-			w := Walk{Group: 7, Index: 3, From: []byte("k2"), To: []byte("k4"), Reverse: reverse, At: hlc.Timestamp(at)}
+			w := IndexScan{
+				Group: 7, Index: 3, From: []byte("k2"), To: []byte("k4"), Reverse: reverse, At: hlc.Timestamp(at),
+			}
 			err := r.Entries(&w, func(e Entry) (bool, error) {
-				if n++; e.Gone || e.ID() != ids[e.Partition] || at > 0 && !bytes.Equal(e.Stored, []byte{byte(at)}) {
+				if n++; e.Deleted || e.ID() != ids[e.Partition] || at > 0 && !bytes.Equal(e.Stored, []byte{byte(at)}) {
 					t.Errorf("at %d: %+v", at, e)
 				}
 				return true, nil
@@ -113,7 +115,7 @@ func TestEntriesBackward(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	walk := func(w Walk) (found []string, seeks int) {
+	walk := func(w IndexScan) (found []string, seeks int) {
 		c, err := r.Cursor(&w)
 		if err != nil {
 			t.Fatal(err)
@@ -130,7 +132,7 @@ func TestEntriesBackward(t *testing.T) {
 	}
 	for at := range hlc.Timestamp(13) {
 		for _, from := range []string{"0", "150"} {
-			w := Walk{Group: 7, Index: 3, From: []byte(from), To: []byte("290"), At: at}
+			w := IndexScan{Group: 7, Index: 3, From: []byte(from), To: []byte("290"), At: at}
 			want, _ := walk(w)
 			w.Reverse = true
 			got, seeks := walk(w)

@@ -11,7 +11,7 @@ import (
 )
 
 // IndexScan selects a range of an index's entries.
-type Walk struct {
+type IndexScan struct {
 	Group    placement.GroupID
 	Index    placement.IndexID
 	From, To []byte // indexed keys: From <= key < To
@@ -24,7 +24,7 @@ const fewVersions = 3
 
 // Entries calls fn with the entries that exist at the scan's timestamp, until fn returns false. fn may use the
 // reader. The entry is valid until fn returns.
-func (r *Reader) Entries(w *Walk, fn func(Entry) (more bool, err error)) (err error) {
+func (r *Reader) Entries(w *IndexScan, fn func(Entry) (more bool, err error)) (err error) {
 	c, err := r.Cursor(w)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ type EntryCursor struct {
 var cursors = sync.Pool{New: func() any { return new(EntryCursor) }}
 
 // Cursor returns a cursor that is positioned before the first entry of a scan.
-func (r *Reader) Cursor(w *Walk) (*EntryCursor, error) {
+func (r *Reader) Cursor(w *IndexScan) (*EntryCursor, error) {
 	it, err := r.iterator()
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (c *EntryCursor) next() (bool, error) {
 		if key == nil {
 			continue
 		}
-		if err = c.Entry.decode(key[groupBytes:], value); err != nil || !c.Entry.Gone {
+		if err = c.Entry.decode(key[groupBytes:], value); err != nil || !c.Entry.Deleted {
 			return err == nil, err
 		}
 		switch skip := !c.newer && c.deleted.add(c.r.Gaps, c.entry, c.Entry.Time, c.at); {
@@ -203,7 +203,7 @@ func (c *EntryCursor) step() bool {
 			ok = c.it.Next()
 			continue
 		}
-		c.seek = BehindEntry(append(c.seek[:0], c.entry...))
+		c.seek = AfterEntry(append(c.seek[:0], c.entry...))
 		ok = c.it.SeekGE(c.seek)
 	}
 	return ok

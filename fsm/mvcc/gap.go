@@ -26,7 +26,7 @@ const minGap = 16
 
 // AfterEntry changes the key of an entry or a document, without a timestamp, into one that follows all its versions.
 // It modifies the key in place.
-func BehindEntry(entry []byte) []byte {
+func AfterEntry(entry []byte) []byte {
 	entry[len(entry)-1]++
 	return entry
 }
@@ -49,7 +49,7 @@ func (d *deletedRun) add(gaps Gaps, key []byte, deleted, at hlc.Timestamp) (skip
 		d.from = append(d.from[:0], key...)
 	}
 	if d.steps == 0 || bytes.Compare(key, d.to) >= 0 {
-		d.to = BehindEntry(append(d.to[:0], key...))
+		d.to = AfterEntry(append(d.to[:0], key...))
 	}
 	d.steps, d.rows, d.latest = d.steps+1, d.rows+1, max(d.latest, deleted)
 	if d.steps == 1 { // most deleted keys stand alone

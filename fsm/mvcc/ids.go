@@ -19,7 +19,7 @@ type LocatedID struct {
 // It returns, in no order, those up to the ID last, before which no partition has others. last is
 // empty if they are all IDs of the scan. It reads the newest versions, and no bodies.
 func (r *Reader) FirstIDs(s *Scan, from, to string, perPartition int) (ids []LocatedID, last string, err error) {
-	l := lane{r: r, bare: true}
+	l := partitionCursor{r: r, keysOnly: true}
 	if l.it, err = r.iterator(); err != nil {
 		return nil, "", err
 	}
@@ -60,7 +60,7 @@ func (r *Reader) FirstIDs(s *Scan, from, to string, perPartition int) (ids []Loc
 
 // previousID is like back for the newest versions, without reading their rows. It needs no seek, because it may leave
 // the iterator before the document.
-func (l *lane) previousID() (bool, error) {
+func (l *partitionCursor) previousID() (bool, error) {
 	if len(l.doc) == 0 {
 		l.it.SeekLT(l.upper)
 	}

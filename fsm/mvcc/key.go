@@ -16,16 +16,16 @@ import (
 type Kind uint8
 
 const (
-	KindTail    Kind = 0x01 // slot
-	KindOwned   Kind = 0x02 // partition
-	KindCounts  Kind = 0x03 // partition, collection
-	KindDropped Kind = 0x04 // collection
-	KindHorizon Kind = 0x05 // collection
-	KindLevel   Kind = 0x06 // nothing more
-	KindGone    Kind = 0x07 // partition, collection
-	KindLease   Kind = 0x08 // collection, reader
-	KindMoments Kind = 0x09 // nothing more
-	KindIndexes Kind = 0x0a // collection
+	KindMetadata         Kind = 0x01 // slot
+	KindOwned            Kind = 0x02 // partition
+	KindCounts           Kind = 0x03 // partition, collection
+	KindDropped          Kind = 0x04 // collection
+	KindHorizon          Kind = 0x05 // collection
+	KindLevel            Kind = 0x06 // nothing more
+	KindCollectedVersion Kind = 0x07 // partition, collection
+	KindLease            Kind = 0x08 // collection, reader
+	KindTimeMarkers      Kind = 0x09 // nothing more
+	KindIndexes          Kind = 0x0a // collection
 	// KindAuditState has nothing more, KindAudit the number of a row's first record.
 	KindAuditState Kind = 0x0b
 	KindAudit      Kind = 0x32
@@ -35,7 +35,7 @@ const (
 	KindChanges  Kind = 0x12 // partition, collection, last time, after time, index
 	KindTxn      Kind = 0x22 // partition, role, time, random
 	KindRequest  Kind = 0x30 // partition, time, random
-	KindAnswers  Kind = 0x31 // partition, last time, first time, index
+	KindResults  Kind = 0x31 // partition, last time, first time, index
 	KindMove     Kind = 0x40 // partition
 	// 0x20 and 0x21 are reserved.
 )
@@ -54,7 +54,7 @@ const (
 	escapedZero   = 0xff
 	terminator    = 0x01
 	RequestKeyLen = headerBytes + 4 + 8 + 16
-	AnswersKeyLen = headerBytes + 4 + 8 + 8 + 8
+	ResultsKeyLen = headerBytes + 4 + 8 + 8 + 8
 	TxnKeyLen     = headerBytes + 4 + 1 + 8 + 16
 	LeaseKeyLen   = headerBytes + 4 + 16
 	ChangesKeyLen = headerBytes + 4 + 4 + 8 + 8 + 8
@@ -79,11 +79,11 @@ func KindSpan(g placement.GroupID, k Kind) (start, end []byte) {
 }
 
 // MetadataSlots is the number of slots in a group's ring of metadata rows.
-const TailSlots = 1024
+const MetadataSlots = 1024
 
 // AppendMetadataKey appends the key of an entry's metadata row, which is a slot of the ring.
-func AppendTailKey(dst []byte, g placement.GroupID, index uint64) []byte {
-	return binary.BigEndian.AppendUint16(AppendHeader(dst, g, KindTail), uint16(index%TailSlots))
+func AppendMetadataKey(dst []byte, g placement.GroupID, index uint64) []byte {
+	return binary.BigEndian.AppendUint16(AppendHeader(dst, g, KindMetadata), uint16(index%MetadataSlots))
 }
 
 // AppendNumbered appends a key of up to two numbers after the header.
@@ -116,16 +116,16 @@ func AppendRequestKey(dst []byte, g placement.GroupID, p placement.PartitionID, 
 
 // AppendResultsKey appends the key of a partition's results that the entry at index has checkpointed. last and first
 // are the largest and the smallest request time in the row.
-func AppendAnswersKey(dst []byte, g placement.GroupID, p placement.PartitionID, last, first, index uint64) []byte {
-	dst = AppendNumbered(dst, g, KindAnswers, uint32(p))
+func AppendResultsKey(dst []byte, g placement.GroupID, p placement.PartitionID, last, first, index uint64) []byte {
+	dst = AppendNumbered(dst, g, KindResults, uint32(p))
 	dst = binary.BigEndian.AppendUint64(dst, last)
 	dst = binary.BigEndian.AppendUint64(dst, first)
 	return binary.BigEndian.AppendUint64(dst, index)
 }
 
 // DecodeResultsKey decodes a key from AppendResultsKey.
-func DecodeAnswersKey(key []byte) (p placement.PartitionID, last, first, index uint64, err error) {
-	if len(key) != AnswersKeyLen || Kind(key[groupBytes]) != KindAnswers {
+func DecodeResultsKey(key []byte) (p placement.PartitionID, last, first, index uint64, err error) {
+	if len(key) != ResultsKeyLen || Kind(key[groupBytes]) != KindResults {
 		return 0, 0, 0, 0, fmt.Errorf("%w: not of answers: %x", errKey, key)
 	}
 	rest := key[headerBytes:]
@@ -133,16 +133,16 @@ func DecodeAnswersKey(key []byte) (p placement.PartitionID, last, first, index u
 }
 
 // ResultsFrom returns the span of a partition's checkpointed result rows whose largest time is at or above from.
-func AnswersFrom(g placement.GroupID, p placement.PartitionID, from uint64) (start, end []byte) {
-	start = AppendNumbered(nil, g, KindAnswers, uint32(p))
+func ResultsFrom(g placement.GroupID, p placement.PartitionID, from uint64) (start, end []byte) {
+	start = AppendNumbered(nil, g, KindResults, uint32(p))
 	end = AppendEnd(nil, start)
 	return binary.BigEndian.AppendUint64(start, from), end
 }
 
 // ResultsSpan returns the span of a partition's checkpointed result rows whose largest time is below a horizon.
-func AnswersSpan(g placement.GroupID, p placement.PartitionID, below hlc.Timestamp) (start, end []byte) {
-	start = AppendNumbered(nil, g, KindAnswers, uint32(p))
-	end = AppendNumbered(nil, g, KindAnswers, uint32(p))
+func ResultsSpan(g placement.GroupID, p placement.PartitionID, below hlc.Timestamp) (start, end []byte) {
+	start = AppendNumbered(nil, g, KindResults, uint32(p))
+	end = AppendNumbered(nil, g, KindResults, uint32(p))
 	return start, binary.BigEndian.AppendUint64(end, uint64(below))
 }
 

@@ -24,7 +24,7 @@ const maxFirstFill = 12
 // seek. Each fill reads as many documents as all earlier ones together. So a long scan seeks rarely, and a short one
 // wastes few reads.
 type queue struct {
-	lane
+	partitionCursor
 	partition placement.PartitionID
 
 	docs   []queued
@@ -109,7 +109,7 @@ func (r *Reader) LocatedDocuments(s *Scan, fn func(LocatedID, *Row) (more bool))
 		q := queues[0]
 		d := &q.docs[q.head]
 		if q.head++; q.left && q.head == len(q.docs) {
-			if err := q.again(); err != nil {
+			if err := q.reposition(); err != nil {
 				return err
 			}
 			d.row = q.row

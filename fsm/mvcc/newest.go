@@ -20,12 +20,12 @@ import (
 // The cache is sharded by hash, and each shard has two generations. When the newer one is full, the older one is
 // dropped. The rows contain no pointers, so Go's garbage collector does not scan them.
 type newestMemory struct {
-	seed   maphash.Seed
-	most   int           // bytes of rows in a generation of one shard
-	life   atomic.Uint32 // the last epoch that was assigned to a group
-	hits   atomic.Uint64
-	misses atomic.Uint64
-	shards [newestShards]newestShard
+	seed      maphash.Seed
+	maxBytes  int           // bytes of rows in a generation of one shard
+	lastEpoch atomic.Uint32 // the last epoch that was assigned to a group
+	hits      atomic.Uint64
+	misses    atomic.Uint64
+	shards    [newestShards]newestShard
 }
 
 const (
@@ -44,7 +44,7 @@ type newestShard struct {
 
 func newNewestMemory(bytes int64) *newestMemory {
 	// Slots and spare capacity take about a quarter in addition to the rows.
-	return &newestMemory{seed: maphash.MakeSeed(), most: int(bytes*3/4) / newestShards / 2}
+	return &newestMemory{seed: maphash.MakeSeed(), maxBytes: int(bytes*3/4) / newestShards / 2}
 }
 
 func (n *newestMemory) bytes() (sum int64) {
@@ -69,17 +69,17 @@ func (n *newestMemory) bytes() (sum int64) {
 type Newest struct {
 	n *newestMemory
 
-	life   atomic.Uint32 // rows of other epochs are invalid; 0: the cache is disabled
-	wanted atomic.Bool   // there was a recent lookup
-	tired  atomic.Bool   // the last trial had too few hits
-	hits   atomic.Uint64 // of this trial
+	epoch      atomic.Uint32 // rows of other epochs are invalid; 0: the cache is disabled
+	wanted     atomic.Bool   // there was a recent lookup
+	backingOff atomic.Bool   // the last trial had too few hits
+	hits       atomic.Uint64 // of this trial
 	// declined counts the fills since the last batch of a backoff.
 	declined atomic.Uint32
 
 	// Only Apply uses these fields.
 	batches int // of this trial
 	puts    uint64
-	rest    int // batches until the next trial may start
+	backoff int // batches until the next trial may start
 }
 
 // After each trial of trialBatches batches, Begin checks whether the cache pays off: a put costs about a tenth of
@@ -87,10 +87,10 @@ type Newest struct {
 // it again. If the lookups missed, because the documents do not fit, the cache stays disabled for backoffBatches.
 // backoffFills reads without a batch in between also end the backoff, because the writes may have ended.
 const (
-	trialBatches = 1024
-	restBatches  = 16 * trialBatches
-	restFills    = 256
-	putsPerHit   = 8
+	trialBatches   = 1024
+	backoffBatches = 16 * trialBatches
+	backoffFills   = 256
+	putsPerHit     = 8
 )
 
 // Newest returns a new, empty cache for one group.
@@ -99,11 +99,11 @@ func (e *Engine) Newest() *Newest { return &Newest{n: e.newest} }
 // Get returns the cached newest version of a document, unless it is after at (0: no limit). It copies the body into
 // dst. A miss says nothing about the document.
 func (g *Newest) Get(doc []byte, at hlc.Timestamp, dst []byte) (row Row, found bool) {
-	life := g.life.Load()
+	epoch := g.epoch.Load()
 	if !g.wanted.Load() {
 		g.wanted.Store(true)
 	}
-	if life == 0 {
+	if epoch == 0 {
 		return Row{}, false
 	}
 	hash := maphash.Bytes(g.n.seed, doc)
@@ -115,7 +115,7 @@ func (g *Newest) Get(doc []byte, at hlc.Timestamp, dst []byte) (row Row, found b
 			continue
 		}
 		h := t.head(i)
-		if found = !h.gone && h.life == life && (at == 0 || h.row.Updated <= at || mutant.On(mutant.NewestUndated)); found {
+		if found = !h.gone && h.epoch == epoch && (at == 0 || h.row.Updated <= at || mutant.On(mutant.NewestUndated)); found {
 			row = h.row
 			row.Body = append(dst[:0], t.body(i, &h)...)
 		}
@@ -134,7 +134,7 @@ func (g *Newest) Get(doc []byte, at hlc.Timestamp, dst []byte) (row Row, found b
 // Begin must be called before a batch is committed. It reports whether the batch's documents must be put. If not, the
 // cache is disabled before they become readable.
 func (g *Newest) Begin() bool {
-	if g.life.Load() != 0 {
+	if g.epoch.Load() != 0 {
 		if g.batches++; g.batches < trialBatches {
 			return true
 		}
@@ -143,58 +143,58 @@ func (g *Newest) Begin() bool {
 		if g.batches, g.puts = 0, 0; worth {
 			return true
 		}
-		g.rest = 0
+		g.backoff = 0
 		if looked {
-			g.rest = restBatches
+			g.backoff = backoffBatches
 			g.declined.Store(0)
-			g.tired.Store(true)
+			g.backingOff.Store(true)
 		}
-		g.life.Store(0)
+		g.epoch.Store(0)
 		return false
 	}
-	if g.rest > 0 {
-		g.rest--
+	if g.backoff > 0 {
+		g.backoff--
 		g.declined.Store(0)
 		return false
 	}
-	g.tired.Store(false)
-	if g.n.most <= 0 || !g.wanted.Load() {
+	g.backingOff.Store(false)
+	if g.n.maxBytes <= 0 || !g.wanted.Load() {
 		return false
 	}
 	g.begin()
 	return true
 }
 
-func (g *Newest) begin() { g.life.Store(g.n.life.Add(1)) }
+func (g *Newest) begin() { g.epoch.Store(g.n.lastEpoch.Add(1)) }
 
 // Enabled reports whether the cache is in use. A reader may have enabled it since Begin.
-func (g *Newest) Kept() bool { return g.life.Load() != 0 }
+func (g *Newest) Enabled() bool { return g.epoch.Load() != 0 }
 
 // Fill caches the newest version of a document that a reader has found in the engine. changed must report whether the
 // document may have been written since the reader was opened. Fill does nothing in that case, or if the document is
 // already cached.
 func (g *Newest) Fill(doc []byte, r *Row, changed func() bool) {
-	need := newestFixed + len(doc) + roomFor(len(r.Body))
-	if len(r.Body) > maxNewestBody || need > g.n.most {
+	need := newestFixed + len(doc) + capacityFor(len(r.Body))
+	if len(r.Body) > maxNewestBody || need > g.n.maxBytes {
 		return
 	}
-	if g.tired.Load() {
-		if g.declined.Add(1) < restFills {
+	if g.backingOff.Load() {
+		if g.declined.Add(1) < backoffFills {
 			return
 		}
-		g.tired.Store(false)
+		g.backingOff.Store(false)
 	}
-	if g.life.Load() == 0 {
-		g.life.CompareAndSwap(0, g.n.life.Add(1))
+	if g.epoch.Load() == 0 {
+		g.epoch.CompareAndSwap(0, g.n.lastEpoch.Add(1))
 	}
 	hash := maphash.Bytes(g.n.seed, doc)
 	s := g.n.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	life := g.life.Load()
+	epoch := g.epoch.Load()
 	for _, t := range [...]*newestTable{&s.young, &s.old} {
 		if i := t.find(hash, doc); i >= 0 {
-			if h := t.head(i); !h.gone && h.life == life {
+			if h := t.head(i); !h.gone && h.epoch == epoch {
 				return
 			}
 		}
@@ -204,41 +204,41 @@ func (g *Newest) Fill(doc []byte, r *Row, changed func() bool) {
 	if changed() {
 		return
 	}
-	s.put(g.n, hash, doc, r, need, life)
+	s.put(g.n, hash, doc, r, need, epoch)
 }
 
 // Put caches the newest version of a document. Its batch must be committed.
 func (g *Newest) Put(doc []byte, r *Row) {
 	g.puts++
-	need := newestFixed + len(doc) + roomFor(len(r.Body))
-	if len(r.Body) > maxNewestBody || need > g.n.most {
-		g.Forget(doc)
+	need := newestFixed + len(doc) + capacityFor(len(r.Body))
+	if len(r.Body) > maxNewestBody || need > g.n.maxBytes {
+		g.Invalidate(doc)
 		return
 	}
 	hash := maphash.Bytes(g.n.seed, doc)
 	s := g.n.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.put(g.n, hash, doc, r, need, g.life.Load())
+	s.put(g.n, hash, doc, r, need, g.epoch.Load())
 }
 
 // put stores a row that takes need bytes. The caller must hold s.mu.
-func (s *newestShard) put(n *newestMemory, hash uint64, doc []byte, r *Row, need int, life uint32) {
+func (s *newestShard) put(n *newestMemory, hash uint64, doc []byte, r *Row, need int, epoch uint32) {
 	i := s.young.find(hash, doc)
-	if i < 0 || s.young.head(i).room < len(r.Body) {
+	if i < 0 || s.young.head(i).capacity < len(r.Body) {
 		s.young.removeKey(hash, doc)
 		s.old.removeKey(hash, doc)
-		if len(s.young.rows)+need > n.most {
+		if len(s.young.rows)+need > n.maxBytes {
 			s.young, s.old = s.old, s.young
 			s.young.clear()
 		}
-		i = s.young.add(n, hash, doc, roomFor(len(r.Body)))
+		i = s.young.add(n, hash, doc, capacityFor(len(r.Body)))
 	}
-	s.young.write(i, life, r)
+	s.young.write(i, epoch, r)
 }
 
 // Invalidate removes a document from the cache.
-func (g *Newest) Forget(doc []byte) {
+func (g *Newest) Invalidate(doc []byte) {
 	hash := maphash.Bytes(g.n.seed, doc)
 	s := g.n.shard(hash)
 	s.mu.Lock()
@@ -249,7 +249,7 @@ func (g *Newest) Forget(doc []byte) {
 
 // Reset invalidates all of the group's rows.
 func (g *Newest) Reset() {
-	if g.life.Load() != 0 {
+	if g.epoch.Load() != 0 {
 		g.begin()
 	}
 }
@@ -284,16 +284,16 @@ const (
 )
 
 // capacityFor returns the capacity for a body, which lets it grow slightly in place.
-func roomFor(body int) int { return (body + 16 + 15) &^ 15 }
+func capacityFor(body int) int { return (body + 16 + 15) &^ 15 }
 
 // newestHead is a decoded row without its body.
 type newestHead struct {
-	row  Row
-	life uint32
-	size int
-	room int
-	key  int
-	gone bool
+	row      Row
+	epoch    uint32
+	size     int
+	capacity int
+	key      int
+	gone     bool
 }
 
 func (t *newestTable) bytes() int64 { return int64(cap(t.rows) + 8*cap(t.slots)) }
@@ -313,11 +313,11 @@ func (t *newestTable) head(i int) newestHead {
 			Created: hlc.Timestamp(binary.LittleEndian.Uint64(b[16:])),
 			Deleted: flags&newestDeleted != 0,
 		},
-		life: binary.LittleEndian.Uint32(b[24:]),
-		size: int(binary.LittleEndian.Uint32(b[28:])),
-		room: int(binary.LittleEndian.Uint32(b[32:])),
-		key:  int(binary.LittleEndian.Uint16(b[36:])),
-		gone: flags&newestGone != 0,
+		epoch:    binary.LittleEndian.Uint32(b[24:]),
+		size:     int(binary.LittleEndian.Uint32(b[28:])),
+		capacity: int(binary.LittleEndian.Uint32(b[32:])),
+		key:      int(binary.LittleEndian.Uint16(b[36:])),
+		gone:     flags&newestGone != 0,
 	}
 }
 
@@ -358,19 +358,19 @@ func (t *newestTable) removeKey(hash uint64, key []byte) {
 }
 
 // add appends a row for a key that has no valid row, and returns its offset.
-func (t *newestTable) add(n *newestMemory, hash uint64, key []byte, room int) int {
+func (t *newestTable) add(n *newestMemory, hash uint64, key []byte, capacity int) int {
 	if 2*(t.count+1) > len(t.slots) {
 		t.grow(n)
 	}
-	i, end := len(t.rows), len(t.rows)+newestFixed+len(key)+room
+	i, end := len(t.rows), len(t.rows)+newestFixed+len(key)+capacity
 	if end > cap(t.rows) {
-		rows := make([]byte, len(t.rows), min(max(2*cap(t.rows), end, 4<<10), n.most))
+		rows := make([]byte, len(t.rows), min(max(2*cap(t.rows), end, 4<<10), n.maxBytes))
 		copy(rows, t.rows)
 		t.rows = rows
 	}
 	t.rows = t.rows[:end]
 	b := t.rows[i:]
-	binary.LittleEndian.PutUint32(b[32:], uint32(room))
+	binary.LittleEndian.PutUint32(b[32:], uint32(capacity))
 	binary.LittleEndian.PutUint16(b[36:], uint16(len(key)))
 	copy(b[newestFixed:], key)
 	s := t.slot(hash, key)
@@ -403,16 +403,16 @@ func (t *newestTable) each(fn func(i int)) {
 		if !h.gone {
 			fn(i)
 		}
-		i += newestFixed + h.key + h.room
+		i += newestFixed + h.key + h.capacity
 	}
 }
 
-func (t *newestTable) write(i int, life uint32, r *Row) {
+func (t *newestTable) write(i int, epoch uint32, r *Row) {
 	b := t.rows[i:]
 	binary.LittleEndian.PutUint64(b, uint64(r.Updated))
 	binary.LittleEndian.PutUint64(b[8:], r.Version)
 	binary.LittleEndian.PutUint64(b[16:], uint64(r.Created))
-	binary.LittleEndian.PutUint32(b[24:], life)
+	binary.LittleEndian.PutUint32(b[24:], epoch)
 	binary.LittleEndian.PutUint32(b[28:], uint32(len(r.Body)))
 	b[newestFlags] = 0
 	if r.Deleted {

@@ -52,7 +52,7 @@ func TestNewest(t *testing.T) {
 				g.hits.Store(0)
 			}
 			if !g.Begin() {
-				g.rest = 0
+				g.backoff = 0
 				quiet++
 				clear(m)
 				break
@@ -69,12 +69,12 @@ func TestNewest(t *testing.T) {
 			}
 			g.Put(key, &row)
 			m[string(key)] = row
-			fits := len(row.Body) <= maxNewestBody && newestFixed+len(key)+roomFor(len(row.Body)) <= n.most
+			fits := len(row.Body) <= maxNewestBody && newestFixed+len(key)+capacityFor(len(row.Body)) <= n.maxBytes
 			if _, ok := g.Get(key, 0, nil); ok != fits {
 				t.Fatalf("step %d: a body of %d bytes is kept: %v", step, len(row.Body), ok)
 			}
 		case what < 94:
-			g.Forget(key)
+			g.Invalidate(key)
 			delete(m, string(key))
 		case step%5000 == 0:
 			g.Reset()
@@ -126,8 +126,8 @@ func TestNewest(t *testing.T) {
 		t.Error("kept though all looks are in vain")
 	}
 	g.Get([]byte("x"), 0, nil)
-	if n := begins(2 * restBatches); n != restBatches {
-		t.Errorf("begun again after %d batches in vain, not %d", n, restBatches)
+	if n := begins(2 * backoffBatches); n != backoffBatches {
+		t.Errorf("begun again after %d batches in vain, not %d", n, backoffBatches)
 	}
 	if none := (&Newest{n: newNewestMemory(-1)}); true {
 		none.Get(nil, 0, nil)
@@ -197,12 +197,12 @@ func TestNewestResumesWhenWritesEnd(t *testing.T) {
 		g.Get(key, 0, nil)
 		g.Begin()
 	}
-	for range 2 * restFills {
+	for range 2 * backoffFills {
 		if g.Begin() || read() {
 			t.Fatal("the cache is in use during the writes")
 		}
 	}
-	for range restFills {
+	for range backoffFills {
 		read()
 	}
 	if !read() || !g.Begin() {

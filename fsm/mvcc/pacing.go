@@ -10,8 +10,8 @@ import (
 // A flush or a compaction at full speed occupies a core for up to seconds, and the replicas of a group reach
 // them at the same time. While nothing waits for them, they work in short steps, so that requests hardly wait.
 const (
-	paceStep = 250 * time.Microsecond
-	paceRest = 2 * time.Millisecond
+	paceStep  = 250 * time.Microsecond
+	pacePause = 2 * time.Millisecond
 	// calmInterval is how long the last memory table must have taken to fill.
 	calmInterval = 5 * time.Second
 	// calmSublevels is how deep level 0 may be. Compactions begin at 8 sublevels, and writes stop at 48.
@@ -31,7 +31,7 @@ type pacer struct {
 }
 
 // suspend disables the pauses until done is called.
-func (p *pacer) hurry() (done func()) {
+func (p *pacer) suspend() (done func()) {
 	p.waiters.Add(1)
 	return func() { p.waiters.Add(-1) }
 }
@@ -56,7 +56,7 @@ func (p *pacer) noteWrite(bytes, tableBytes int) {
 }
 
 // mayPause reports whether writes are slow enough, and no caller waits for a flush or a compaction.
-func (p *pacer) mayRest() bool { return p.isCalm.Load() && p.waiters.Load() == 0 }
+func (p *pacer) mayPause() bool { return p.isCalm.Load() && p.waiters.Load() == 0 }
 
 // pacedFS throttles the writers of tables.
 type pacedFS struct {
@@ -69,13 +69,13 @@ func (fs pacedFS) Unwrap() vfs.FS { return fs.FS }
 
 func (fs pacedFS) Create(name string, category vfs.WriteCategory) (vfs.File, error) {
 	f, err := fs.FS.Create(name, category)
-	if err != nil || !isBackground(category) || !fs.e.opened.Load() || !fs.e.pacer.mayRest() {
+	if err != nil || !isBackground(category) || !fs.e.opened.Load() || !fs.e.pacer.mayPause() {
 		return f, err
 	}
 	if dbOf(fs.e).Metrics().Levels[0].Sublevels > calmSublevels {
 		return f, nil
 	}
-	return &pacedFile{File: f, pacer: &fs.e.pacer, rested: time.Now()}, nil
+	return &pacedFile{File: f, pacer: &fs.e.pacer, lastPause: time.Now()}, nil
 }
 
 func isBackground(c vfs.WriteCategory) bool {
@@ -84,14 +84,14 @@ func isBackground(c vfs.WriteCategory) bool {
 
 type pacedFile struct {
 	vfs.File
-	pacer  *pacer
-	rested time.Time
+	pacer     *pacer
+	lastPause time.Time
 }
 
 func (f *pacedFile) Write(b []byte) (int, error) {
-	if time.Since(f.rested) > paceStep && f.pacer.mayRest() {
-		time.Sleep(paceRest)
-		f.rested = time.Now()
+	if time.Since(f.lastPause) > paceStep && f.pacer.mayPause() {
+		time.Sleep(pacePause)
+		f.lastPause = time.Now()
 	}
 	return f.File.Write(b)
 }

@@ -60,7 +60,7 @@ func TestBurstEndsTheRests(t *testing.T) {
 			e.pacer.beginFlush()
 			time.Sleep(pause)
 			fill(t, e, 1, 1500, 1, 1000, 1)
-			if got := e.pacer.mayRest(); got != (pause > 0) {
+			if got := e.pacer.mayPause(); got != (pause > 0) {
 				t.Errorf("after 1.5 MB in %v, a flush rests: %v", pause, got)
 			}
 		}

@@ -11,7 +11,9 @@ import (
 
 // PartitionKinds are the kinds of rows that belong to a partition. Their keys start with its number, and a move
 // copies them.
-var PartitionKinds = [...]Kind{KindCounts, KindGone, KindDocument, KindChanges, KindTxn, KindRequest, KindAnswers}
+var PartitionKinds = [...]Kind{
+	KindCounts, KindCollectedVersion, KindDocument, KindChanges, KindTxn, KindRequest, KindResults,
+}
 
 // PartitionSpan returns the span of a partition's rows of one of the PartitionKinds.
 func PartitionSpan(g placement.GroupID, k Kind, p placement.PartitionID) (start, end []byte) {

@@ -201,8 +201,8 @@ func (r *Reader) Neighbours(key []byte, gone func(key []byte) bool) (row Row, su
 }
 
 // Oldest returns the timestamps of up to limit of a document's oldest versions, oldest first.
-func (r *Reader) Oldest(doc []byte, most int) (times []hlc.Timestamp, err error) {
-	for ok := r.it.SeekLT(AppendEnd(nil, doc)); ok && len(times) < most && bytes.HasPrefix(r.it.Key(), doc); ok = r.it.Prev() {
+func (r *Reader) Oldest(doc []byte, limit int) (times []hlc.Timestamp, err error) {
+	for ok := r.it.SeekLT(AppendEnd(nil, doc)); ok && len(times) < limit && bytes.HasPrefix(r.it.Key(), doc); ok = r.it.Prev() {
 		r.Keys++
 		times = append(times, timeOf(r.it.Key()))
 	}

@@ -9,15 +9,15 @@ import (
 // ResidentMemory is a budget of what groups keep in memory for reads: index entries, IDs or images. When it is
 // full, it evicts what no read has used for a minute. It is safe for concurrent use.
 type ResidentMemory struct {
-	most int64
+	maxBytes int64
 
 	mu   sync.Mutex
-	used int64                 // guarded by mu
-	all  map[*Residence]func() // guarded by mu; how to evict each
+	used int64                   // guarded by mu
+	all  map[*Reservation]func() // guarded by mu; how to evict each
 }
 
 // Reservation is one holder's share of a ResidentMemory.
-type Residence struct {
+type Reservation struct {
 	bytes int64        // guarded by ResidentMemory.mu
 	last  atomic.Int64 // when it was used, in Unix nanoseconds
 }
@@ -26,7 +26,7 @@ type Residence struct {
 func (e *Engine) Resident() *ResidentMemory { return e.resident }
 
 // Touch notes that a search has used the holder.
-func (r *Residence) Touch() { r.last.Store(time.Now().UnixNano()) }
+func (r *Reservation) Touch() { r.last.Store(time.Now().UnixNano()) }
 
 // Bytes returns the total of all reservations.
 func (m *ResidentMemory) Bytes() int64 {
@@ -37,12 +37,12 @@ func (m *ResidentMemory) Bytes() int64 {
 
 // Resize sets the size of a reservation, and reports whether it fits. evict is called if the reservation is evicted
 // later. The caller must hold no lock that an evict function takes.
-func (m *ResidentMemory) Resize(r *Residence, bytes int64, evict func()) bool {
+func (m *ResidentMemory) Resize(r *Reservation, bytes int64, evict func()) bool {
 	r.Touch()
 	var evicted []func()
 	m.mu.Lock()
 	for other, drop := range m.all {
-		if m.used+bytes-r.bytes <= m.most {
+		if m.used+bytes-r.bytes <= m.maxBytes {
 			break
 		}
 		if time.Since(time.Unix(0, other.last.Load())) > columnIdle {
@@ -50,7 +50,7 @@ func (m *ResidentMemory) Resize(r *Residence, bytes int64, evict func()) bool {
 			m.releaseLocked(other)
 		}
 	}
-	fits := m.used+bytes-r.bytes <= m.most
+	fits := m.used+bytes-r.bytes <= m.maxBytes
 	if fits {
 		m.used, r.bytes, m.all[r] = m.used+bytes-r.bytes, bytes, evict
 	}
@@ -62,13 +62,13 @@ func (m *ResidentMemory) Resize(r *Residence, bytes int64, evict func()) bool {
 }
 
 // Release frees a reservation.
-func (m *ResidentMemory) Release(r *Residence) {
+func (m *ResidentMemory) Release(r *Reservation) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.releaseLocked(r)
 }
 
-func (m *ResidentMemory) releaseLocked(r *Residence) {
+func (m *ResidentMemory) releaseLocked(r *Reservation) {
 	m.used, r.bytes = m.used-r.bytes, 0
 	delete(m.all, r)
 }

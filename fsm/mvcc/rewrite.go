@@ -51,7 +51,7 @@ func (e *Engine) rewrite(ctx context.Context, spanBytes float64, rest func(time.
 		return err
 	}
 	defer e.release()
-	defer e.pacer.hurry()()
+	defer e.pacer.suspend()()
 	e.rewriting.Store(true)
 	defer e.rewriting.Store(false)
 	if err := dbOf(e).Flush(); err != nil {

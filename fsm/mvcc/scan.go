@@ -50,14 +50,14 @@ func (s *Scan) span(p placement.PartitionID) (lower, upper []byte) {
 
 // partitionCursor iterates over a scan's documents in one partition. Its iterator reads the same state as the
 // reader's.
-type lane struct {
+type partitionCursor struct {
 	r            *Reader
 	it           iterator
 	lower, upper []byte
 	at           hlc.Timestamp
 	doc          []byte // the document's key
 	row          Row
-	bare         bool   // the rows are not needed
+	keysOnly     bool   // the rows are not needed
 	key          []byte // scratch
 	deleted      deletedRun
 }
@@ -65,7 +65,7 @@ type lane struct {
 func (r *Reader) iterator() (iterator, error) { return iteratorOf(r.it).Clone(pebble.CloneOptions{}) }
 
 // open positions the cursor before a partition's first document.
-func (l *lane) open(s *Scan, p placement.PartitionID) {
+func (l *partitionCursor) open(s *Scan, p placement.PartitionID) {
 	if l.at = s.At; l.at == 0 {
 		l.at = hlc.Max
 	}
@@ -74,7 +74,7 @@ func (l *lane) open(s *Scan, p placement.PartitionID) {
 }
 
 // reposition moves the shared iterator back to the cursor's document.
-func (l *lane) again() (err error) {
+func (l *partitionCursor) reposition() (err error) {
 	l.key = AppendTime(append(l.key[:0], l.doc...), l.row.Updated)
 	if !l.it.SeekGE(l.key) {
 		return errors.Join(l.it.Error(), ErrDamaged) // it was there a moment ago
@@ -84,7 +84,7 @@ func (l *lane) again() (err error) {
 }
 
 // next advances to the next live document that is visible to the scan. It returns false at the end.
-func (l *lane) next(reverse bool) (bool, error) {
+func (l *partitionCursor) next(reverse bool) (bool, error) {
 	if reverse {
 		return l.back()
 	}
@@ -129,7 +129,7 @@ func (l *lane) next(reverse bool) (bool, error) {
 
 // back is next in reverse. The iterator reaches a document's oldest version first, so back seeks to the visible
 // version, and the next call seeks to before the document.
-func (l *lane) back() (bool, error) {
+func (l *partitionCursor) back() (bool, error) {
 	ok := false
 	if len(l.doc) == 0 {
 		ok = l.it.SeekLT(l.upper)
@@ -154,8 +154,8 @@ func (l *lane) back() (bool, error) {
 	return false, l.it.Error()
 }
 
-func (l *lane) read() (live bool, err error) {
-	if l.bare {
+func (l *partitionCursor) read() (live bool, err error) {
+	if l.keysOnly {
 		gone, err := tombstoneAt(l.it)
 		return err == nil && !gone.Deleted, err
 	}
@@ -164,13 +164,13 @@ func (l *lane) read() (live bool, err error) {
 }
 
 // id returns the document's escaped ID, which sorts like the ID.
-func (l *lane) id() []byte { return l.doc[docHeader : len(l.doc)-2] }
+func (l *partitionCursor) id() []byte { return l.doc[docHeader : len(l.doc)-2] }
 
 // ByPartition calls fn with every live document of the scan, one partition after the other and each in ID order,
 // until fn returns false. So it needs one iterator and no merge. Unless inside is empty, it starts the first
 // partition after that ID.
 func (r *Reader) ByPartition(s *Scan, inside string, fn func(p placement.PartitionID, id string, row Row) (more bool)) (err error) {
-	l := lane{r: r}
+	l := partitionCursor{r: r}
 	if l.it, err = r.iterator(); err != nil {
 		return err
 	}
@@ -197,7 +197,7 @@ func (r *Reader) ByPartition(s *Scan, inside string, fn func(p placement.Partiti
 
 // Count counts the documents of a scan, one partition after the other.
 func (r *Reader) Count(s *Scan) (n uint64, err error) {
-	l := lane{r: r, bare: true}
+	l := partitionCursor{r: r, keysOnly: true}
 	if l.it, err = r.iterator(); err != nil {
 		return 0, err
 	}

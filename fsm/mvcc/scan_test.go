@@ -97,7 +97,7 @@ func TestScanReadsAhead(t *testing.T) {
 			t.Errorf("%d documents of %d rows, %v; want %d", n, r.Keys, err, want)
 		}
 	}
-	q := queue{lane: lane{r: r, it: r.it}}
+	q := queue{partitionCursor: partitionCursor{r: r, it: r.it}}
 	for q.open(scan, 0); !q.ended && err == nil; {
 		err = q.fill(false, readAheadBytes/partitions)
 	}

@@ -31,7 +31,7 @@ func TestBehind(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := Choose(Question{Filter: filter, Sort: sort, First: 1, InOrder: true, Documents: 1_000_000}, []Index{{Number: 1, Index: x}})
+		p := Choose(Query{Filter: filter, Sort: sort, First: 1, InOrder: true, Documents: 1_000_000}, []Index{{Number: 1, Index: x}})
 		if !p.Ordered {
 			t.Fatalf("%s, sorted by %s: %s", test.filter, test.sort, &p)
 		}
@@ -43,7 +43,7 @@ func TestBehind(t *testing.T) {
 			var keys index.Keys
 			x.KeysOf(&keys, "x", raw(t, fmt.Sprintf(test.entry, n+1)))
 			passed := false
-			for _, r := range p.Behind(past) {
+			for _, r := range p.RangesFrom(past) {
 				passed = passed || r.Has(keys.List()[0])
 			}
 			if want := n+1 == 50 || (n+1 > 50) != p.Reverse; passed != want {

@@ -14,7 +14,7 @@ func BenchmarkChoose(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	q := Question{Filter: filter, Documents: goldenDocuments, First: 10}
+	q := Query{Filter: filter, Documents: goldenDocuments, First: 10}
 	b.Run("anew", func(b *testing.B) {
 		for b.Loop() {
 			Choose(q, indexes)

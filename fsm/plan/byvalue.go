@@ -31,22 +31,22 @@ type Lookup struct {
 
 // comparisons returns the predicates of a filter, without negations and without lists longer than limit. whole is
 // false if the filter has further conditions. ok is false if the index's collation differs from the filter's.
-func comparisons(f *query.Filter, x *index.Index, most int) (all []query.Ask, whole, ok bool) {
-	ask, whole, same := asks(f, []Index{{Index: x}})
+func comparisons(f *query.Filter, x *index.Index, limit int) (all []query.Predicate, whole, ok bool) {
+	pred, whole, same := extractPredicate(f, []Index{{Index: x}})
 	if len(same) == 0 || same[0].otherOrder {
 		return nil, false, false
 	}
-	whole = !dropLongLists(&ask, most) && whole
-	all = conjunction(nil, &ask)
+	whole = !dropLongLists(&pred, limit) && whole
+	all = conjunction(nil, &pred)
 	positive := slices.DeleteFunc(slices.Clone(all), isNegation) // a negation would split the ranges
 	return positive, whole && len(positive) == len(all), true
 }
 
 // points returns the keys that result if the predicates fix every field of an index. It returns nil if they do not,
 // or if there are more than limit keys.
-func points(x *index.Index, all []query.Ask, most int) (keys [][]byte) {
-	w, ok := walk(&Index{Index: x, Traits: index.Many}, all)
-	if !ok || w.Fixed < len(x.Spec().Fields) || len(w.Keys) > most {
+func points(x *index.Index, all []query.Predicate, limit int) (keys [][]byte) {
+	w, ok := planScan(&Index{Index: x, Traits: index.Multikey}, all)
+	if !ok || w.Fixed < len(x.Spec().Fields) || len(w.Keys) > limit {
 		return nil
 	}
 	for _, r := range w.Keys {
@@ -60,13 +60,13 @@ func points(x *index.Index, all []query.Ask, most int) (keys [][]byte) {
 
 // UniqueKeys returns keys of a unique index such that every matching document has one of them. It returns nil if the
 // filter does not fix the keys, or if there are more than limit.
-func UniqueKeys(f *query.Filter, x *index.Index, most int) [][]byte {
-	all, _, ok := comparisons(f, x, most)
+func UniqueKeys(f *query.Filter, x *index.Index, limit int) [][]byte {
+	all, _, ok := comparisons(f, x, limit)
 	if !ok || !x.HoldsAllMatches() {
 		return nil
 	}
-	keys := points(x, all, most)
-	if slices.ContainsFunc(keys, x.MayBeCut) {
+	keys := points(x, all, limit)
+	if slices.ContainsFunc(keys, x.MayBeTruncated) {
 		return nil
 	}
 	return keys
@@ -74,14 +74,14 @@ func UniqueKeys(f *query.Filter, x *index.Index, most int) [][]byte {
 
 // ByValue plans a lookup in a global index that has an entry for each key of a document. It returns nil unless the
 // filter fixes the first field to at most limit values and the index has every matching document.
-func ByValue(f *query.Filter, x *index.Index, most int) *Lookup {
-	all, _, ok := comparisons(f, x, most)
+func ByValue(f *query.Filter, x *index.Index, limit int) *Lookup {
+	all, _, ok := comparisons(f, x, limit)
 	if !ok {
 		return nil
 	}
-	many := &Index{Index: x, Traits: index.Many}
-	w, ok := walk(many, all)
-	if !ok || w.Fixed == 0 || len(w.Keys) == 0 || len(w.Keys) > most {
+	many := &Index{Index: x, Traits: index.Multikey}
+	w, ok := planScan(many, all)
+	if !ok || w.Fixed == 0 || len(w.Keys) == 0 || len(w.Keys) > limit {
 		return nil
 	}
 	firsts, _ := many.bounded(many.combinable(many.collatable(all)), 0)
@@ -105,24 +105,24 @@ func ByValue(f *query.Filter, x *index.Index, most int) *Lookup {
 
 // ByScalars is ByValue for an index that stores the documents with arrays in its other fields separately. The plan
 // applies to the remaining documents, whose entries have the first keptBytes of those fields' keys.
-func ByScalars(f *query.Filter, sort *query.Sort, x *index.Index, most, keptBytes int) *Lookup {
-	all, whole, ok := comparisons(f, x, most)
+func ByScalars(f *query.Filter, sort *query.Sort, x *index.Index, limit, keptBytes int) *Lookup {
+	all, whole, ok := comparisons(f, x, limit)
 	if !ok {
 		return nil
 	}
-	firsts := points(x.First(), all, most)
+	firsts := points(x.First(), all, limit)
 	if len(firsts) == 0 {
 		return nil
 	}
 	l := new(Lookup)
-	isExact := whole && len(firsts) == 1 && !x.MayBeCut(firsts[0]) && !x.Order().Outdated()
-	keepsOrder := !x.MayBeCut(make([]byte, keptBytes-1))
+	isExact := whole && len(firsts) == 1 && !x.MayBeTruncated(firsts[0]) && !x.Order().Outdated()
+	keepsOrder := !x.MayBeTruncated(make([]byte, keptBytes-1))
 	var rest *index.Range
-	told := 0
+	exactPredicates := 0
 	if x.Rest() != nil {
-		w, ok := walk(&Index{Index: x.Rest()}, all)
+		w, ok := planScan(&Index{Index: x.Rest()}, all)
 		if !ok || len(w.Keys) == 0 {
-			w, isExact = Walk{Index: &Index{Index: x.Rest()}, Keys: []index.Range{index.All}}, false
+			w, isExact = IndexScan{Index: &Index{Index: x.Rest()}, Keys: []index.Range{index.All}}, false
 		}
 		if w.Bound > 0 {
 			rest = &index.Range{From: w.Keys[0].From, To: w.Keys[len(w.Keys)-1].To}
@@ -131,9 +131,9 @@ func ByScalars(f *query.Filter, sort *query.Sort, x *index.Index, most, keptByte
 		l.Ordered, l.Reverse = w.sorts(sort)
 		l.Ordered = l.Ordered && w.plain && keepsOrder
 		l.Reverse = l.Reverse && l.Ordered
-		l.rest, told = Plan{Walks: []Walk{w}}, w.told
+		l.rest, exactPredicates = Plan{Scans: []IndexScan{w}}, w.exactPredicates
 	}
-	l.Decided = isExact && isDecided(all, x.Spec().Fields[0].Path, told)
+	l.Decided = isExact && isDecided(all, x.Spec().Fields[0].Path, exactPredicates)
 	for _, first := range firsts {
 		l.Values = append(l.Values, Value{First: first, Rest: rest})
 	}
@@ -142,18 +142,18 @@ func ByScalars(f *query.Filter, sort *query.Sort, x *index.Index, most, keptByte
 
 // isDecided reports whether the predicates are one equality on the first field and exactPredicates others, which the
 // bounds express exactly.
-func isDecided(all []query.Ask, first string, told int) bool {
-	isIndirect := func(a query.Ask) bool {
+func isDecided(all []query.Predicate, first string, exactPredicates int) bool {
+	isIndirect := func(a query.Predicate) bool {
 		return a.Element != nil || slices.ContainsFunc(strings.Split(a.Path, "."), isPosition)
 	}
-	hasFirst := slices.ContainsFunc(all, func(a query.Ask) bool { return a.Path == first })
-	return hasFirst && len(all) == told+1 && !slices.ContainsFunc(all, isIndirect)
+	hasFirst := slices.ContainsFunc(all, func(a query.Predicate) bool { return a.Path == first })
+	return hasFirst && len(all) == exactPredicates+1 && !slices.ContainsFunc(all, isIndirect)
 }
 
 // Precedes reports whether, in an ordered lookup, a sort key comes before that of an entry and of all entries read
 // after it. rest is a prefix of that entry's keys of the other fields.
 func (l *Lookup) Precedes(sortKey, rest []byte) bool {
-	prefix := l.rest.Walks[0].prefix
+	prefix := l.rest.Scans[0].prefix
 	key := slices.Concat(prefix, l.rest.EntryPart(sortKey))
 	for i := len(prefix); i < len(key) && l.Reverse; i++ {
 		key[i] = ^key[i]

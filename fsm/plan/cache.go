@@ -13,16 +13,16 @@ import (
 //
 // The cache also holds the feedback from executions; see Choice. It is safe for concurrent use.
 type Cache struct {
-	lessons lessons
+	feedback feedbackTable
 
-	mu      sync.Mutex
-	known   map[uint64]remembered // guarded by mu; by a hash of the shape and of the available indexes
-	hits    uint64                // guarded by mu
-	misses  uint64                // guarded by mu
-	givenUp uint64                // guarded by mu
+	mu        sync.Mutex
+	plans     map[uint64]cachedPlan // guarded by mu; by a hash of the shape and of the available indexes
+	hits      uint64                // guarded by mu
+	misses    uint64                // guarded by mu
+	abandoned uint64                // guarded by mu
 }
 
-type remembered struct {
+type cachedPlan struct {
 	collection uint32
 	indexes    []uint32
 	micros     float64
@@ -30,35 +30,35 @@ type remembered struct {
 
 const (
 	// maxCachedPlans limits the shapes in a cache. A full cache is emptied.
-	maxRemembered = 1000
+	maxCachedPlans = 1000
 	// maxFilter is the size in bytes of the largest filter that is planned from the cache. A larger one is too
 	// expensive to plan twice.
 	maxFilter = 4096
 	// maxCostRatio limits a plan's cost, as a multiple of the cached cost.
-	dearer = 4
+	maxCostRatio = 4
 	// alwaysPlanMicros is the cost above which a query is always planned with all indexes. Planning takes some tens
 	// of microseconds.
-	worthPlanning = 1000
+	alwaysPlanMicros = 1000
 	// A plan is evicted if it reads more than overrunFactor times its estimated rows, plus overrunRows.
-	farMore = 10
-	farRows = 1000
+	overrunFactor = 10
+	overrunRows   = 1000
 )
 
 // CacheStats are the counters of a Cache.
 type CacheStats struct {
 	Hits, Misses uint64
-	GivenUp      uint64 // plans that read far more than estimated
+	Abandoned    uint64 // plans that read far more than estimated
 	Trials       uint64
 	Promotions   uint64 // plans that have won their trials
 }
 
 // Choose is like the function Choose, but uses the cache. shape is the hash of the query's shape.
-func (c *Cache) Choose(shape uint64, q Question, indexes []Index) Plan {
+func (c *Cache) Choose(shape uint64, q Query, indexes []Index) Plan {
 	c.mu.Lock()
-	known, ok := c.known[shape]
+	known, ok := c.plans[shape]
 	c.mu.Unlock()
 	if ok && !q.Explain && len(q.Filter.Raw()) <= maxFilter {
-		if p := choose(q, indexes, known.indexes); p.Cost.Micros <= min(dearer*known.micros+searchCost, worthPlanning) && (len(p.Walks) > 0 || !q.Must && q.Hint == "") {
+		if p := choose(q, indexes, known.indexes); p.Cost.Micros <= min(maxCostRatio*known.micros+searchCost, alwaysPlanMicros) && (len(p.Scans) > 0 || !q.RequireIndex && q.Hint == "") {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.hits++
@@ -67,44 +67,44 @@ func (c *Cache) Choose(shape uint64, q Question, indexes []Index) Plan {
 	}
 	p := Choose(q, indexes)
 	// indexes must not be nil, which would mean all indexes.
-	now := remembered{collection: q.Collection, indexes: []uint32{}, micros: p.Cost.Micros}
-	for i := range p.Walks {
-		now.indexes = append(now.indexes, p.Walks[i].Index.Number)
+	now := cachedPlan{collection: q.Collection, indexes: []uint32{}, micros: p.Cost.Micros}
+	for i := range p.Scans {
+		now.indexes = append(now.indexes, p.Scans[i].Index.Number)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.misses++
-	if c.known == nil || len(c.known) >= maxRemembered {
-		c.known = make(map[uint64]remembered)
+	if c.plans == nil || len(c.plans) >= maxCachedPlans {
+		c.plans = make(map[uint64]cachedPlan)
 	}
-	c.known[shape] = now
+	c.plans[shape] = now
 	return p
 }
 
 // RecordExecution compares what a plan has read with its estimate. If it read far more, RecordExecution evicts the
 // plan and returns true.
-func (c *Cache) Ran(shape uint64, p *Plan, entries, documents uint64) (givenUp bool) {
-	if float64(entries+documents) <= farMore*(p.Cost.Keys+p.Cost.Docs)+farRows {
+func (c *Cache) RecordExecution(shape uint64, p *Plan, entries, documents uint64) (abandoned bool) {
+	if float64(entries+documents) <= overrunFactor*(p.Cost.Keys+p.Cost.Docs)+overrunRows {
 		return false
 	}
-	c.GiveUp(shape)
+	c.Evict(shape)
 	return true
 }
 
 // Evict removes the plan of a shape, and counts it as abandoned.
-func (c *Cache) GiveUp(shape uint64) {
+func (c *Cache) Evict(shape uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.known, shape)
-	c.givenUp++
+	delete(c.plans, shape)
+	c.abandoned++
 }
 
 // Invalidate removes all cached plans, after statistics have changed. Feedback stays, because it describes the
 // documents and corrects itself.
-func (c *Cache) Forget() {
+func (c *Cache) Invalidate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.known = nil
+	c.plans = nil
 }
 
 // Entry is a cached plan.
@@ -118,7 +118,7 @@ type Entry struct {
 func (c *Cache) Entries(collection uint32) (all []Entry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for shape, known := range c.known {
+	for shape, known := range c.plans {
 		if known.collection == collection {
 			all = append(all, Entry{shape, known.indexes, known.micros})
 		}
@@ -130,14 +130,14 @@ func (c *Cache) Entries(collection uint32) (all []Entry) {
 func (c *Cache) Clear(collection uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.known, func(_ uint64, known remembered) bool { return known.collection == collection })
+	maps.DeleteFunc(c.plans, func(_ uint64, known cachedPlan) bool { return known.collection == collection })
 }
 
 // Stats returns the cache's counters.
 func (c *Cache) Stats() CacheStats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lessons.mu.Lock()
-	defer c.lessons.mu.Unlock()
-	return CacheStats{c.hits, c.misses, c.givenUp, c.lessons.trials, c.lessons.promotions}
+	c.feedback.mu.Lock()
+	defer c.feedback.mu.Unlock()
+	return CacheStats{c.hits, c.misses, c.abandoned, c.feedback.trials, c.feedback.promotions}
 }

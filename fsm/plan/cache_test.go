@@ -18,7 +18,7 @@ func TestCache(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return c.Choose(1, Question{Filter: filter, Documents: goldenDocuments}, indexes)
+		return c.Choose(1, Query{Filter: filter, Documents: goldenDocuments}, indexes)
 	}
 	for _, step := range []struct {
 		user     string
@@ -30,26 +30,29 @@ func TestCache(t *testing.T) {
 		{"u3001", nil, 1, "another value"},
 		{"u0", nil, 2, "a value that many documents have"},
 		{"u3000", nil, 2, "a cheaper one"},
-		{"u3000", func() { p := choose("u3000"); c.Ran(1, &p, 200, 200) }, 2, "a plan that read some more"},
-		{"u3000", func() { p := choose("u3000"); c.Ran(1, &p, 90_000, 90_000) }, 3, "a plan that read far more"},
-		{"u3000", c.Forget, 4, "other statistics"},
+		{"u3000", func() { p := choose("u3000"); c.RecordExecution(1, &p, 200, 200) }, 2, "a plan that read some more"},
+		{"u3000", func() {
+			p := choose("u3000")
+			c.RecordExecution(1, &p, 90_000, 90_000)
+		}, 3, "a plan that read far more"},
+		{"u3000", c.Invalidate, 4, "other statistics"},
 	} {
 		if step.do != nil {
 			step.do()
 		}
-		if p := choose(step.user); len(p.Walks) != 1 || p.Walks[0].Index.Spec().Name != "user_1_createdAt_-1" {
+		if p := choose(step.user); len(p.Scans) != 1 || p.Scans[0].Index.Spec().Name != "user_1_createdAt_-1" {
 			t.Errorf("%s: %s", step.whatever, &p)
 		}
 		if s := c.Stats(); s.Misses != step.made {
 			t.Errorf("%s: %d plans were made among all indexes, want %d", step.whatever, s.Misses, step.made)
 		}
 	}
-	for i := range uint64(maxRemembered + 10) {
+	for i := range uint64(maxCachedPlans + 10) {
 		filter, _ := query.ParseFilter(nil, query.Options{})
-		c.Choose(i, Question{Filter: filter}, nil)
+		c.Choose(i, Query{Filter: filter}, nil)
 	}
-	if len(c.known) > maxRemembered {
-		t.Errorf("%d shapes are remembered, want %d at most", len(c.known), maxRemembered)
+	if len(c.plans) > maxCachedPlans {
+		t.Errorf("%d shapes are remembered, want %d at most", len(c.plans), maxCachedPlans)
 	}
 }
 
@@ -74,7 +77,7 @@ func TestCacheOfOtherValues(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			q := Question{Filter: filter, Documents: goldenDocuments, First: test.first, InOrder: true}
+			q := Query{Filter: filter, Documents: goldenDocuments, First: test.first, InOrder: true}
 			if test.sort != "" {
 				if q.Sort, err = query.ParseSort(raw(t, test.sort), query.Options{}); err != nil {
 					t.Fatal(err)
@@ -83,7 +86,7 @@ func TestCacheOfOtherValues(t *testing.T) {
 			return c.Choose(1, q, indexes)
 		}
 		before := choose(test.before)
-		if p := choose(test.then); len(p.Walks) != 1 || p.Walks[0].Index.Spec().Name != test.want {
+		if p := choose(test.then); len(p.Scans) != 1 || p.Scans[0].Index.Spec().Name != test.want {
 			t.Errorf("%s is planned as %v, %s, after %v for %s; want %s", test.then, p.Names(), &p, before.Names(), test.before, test.want)
 		}
 	}

@@ -31,18 +31,18 @@ import (
 //     depends on the order of the documents (dependsOnOrder).
 //   - All costs are those of one shard group, and come from counts of rows, never from a clock.
 type Choice struct {
-	lessons *lessons
-	key     lessonKey
-	q       Question
+	table   *feedbackTable
+	key     feedbackKey
+	q       Query
 	indexes []Index
 
-	lesson *lesson // nil: these queries have not been wasteful
-	chosen candidate
-	other  *candidate // the probe or the challenger
-	cost   Cost       // of the execution
+	feedback *feedback // nil: these queries have not been wasteful
+	chosen   candidate
+	other    *candidate // the probe or the challenger
+	cost     Cost       // of the execution
 
 	// Computed on first use.
-	reckoning  *reckoning
+	planner    *planner
 	candidates []candidate
 }
 
@@ -57,19 +57,19 @@ type planID uint64
 
 func (p *Plan) identify() (id planID) {
 	const prime = 1099511628211
-	walks := make([]planID, 0, fewBranches)
-	for i := range p.Walks {
-		bound := planID(p.Walks[i].Bound)
-		if p.Walks[i].Inner != nil {
+	scans := make([]planID, 0, fewBranches)
+	for i := range p.Scans {
+		bound := planID(p.Scans[i].Bound)
+		if p.Scans[i].Inner != nil {
 			bound = 0xff
 		}
-		walks = append(walks, planID(p.Walks[i].Index.Number)<<8|bound)
+		scans = append(scans, planID(p.Scans[i].Index.Number)<<8|bound)
 	}
-	slices.Sort(walks)
-	for _, w := range slices.Compact(walks) {
+	slices.Sort(scans)
+	for _, w := range slices.Compact(scans) {
 		id = (id ^ w) * prime
 	}
-	for _, flag := range []bool{p.Both, p.Ordered, len(p.Walks) > 1} {
+	for _, flag := range []bool{p.Intersect, p.Ordered, len(p.Scans) > 1} {
 		if id *= 2; flag {
 			id++
 		}
@@ -79,15 +79,15 @@ func (p *Plan) identify() (id planID) {
 
 // Begin prepares the Choice for a query, given its static plan. shape is a hash of the query's shape and of the
 // usable indexes. Begin reports whether the query may use feedback.
-func (c *Choice) Begin(cache *Cache, shape uint64, q *Question, indexes []Index, static *Plan) bool {
+func (c *Choice) Begin(cache *Cache, shape uint64, q *Query, indexes []Index, static *Plan) bool {
 	if Learning.Frequent == 0 || static.IDs > 0 || len(indexes) == 0 {
 		return false
 	}
-	c.lessons, c.key, c.q, c.indexes, c.chosen.Plan = &cache.lessons, lessonKey{shape, static.class}, *q, indexes, *static
-	c.lessons.mu.Lock()
-	c.lesson = c.lessons.findLocked(c.key)
-	c.lessons.mu.Unlock()
-	return c.lesson == nil || c.admit()
+	c.table, c.key, c.q, c.indexes, c.chosen.Plan = &cache.feedback, feedbackKey{shape, static.class}, *q, indexes, *static
+	c.table.mu.Lock()
+	c.feedback = c.table.findLocked(c.key)
+	c.table.mu.Unlock()
+	return c.feedback == nil || c.admit()
 }
 
 // admit completes Begin, and reports whether the query may have feedback. Most queries never get here.
@@ -99,7 +99,7 @@ func (c *Choice) admit() bool {
 
 // HasFeedback reports whether queries like this one have been wasteful. If not, only a costly execution needs to call
 // RecordExecution.
-func (c *Choice) HasLesson() bool { return c.lesson != nil }
+func (c *Choice) HasFeedback() bool { return c.feedback != nil }
 
 // mayFail reports whether a filter may have an operator whose evaluation can fail. Whether it does depends on which
 // documents the plan examines.
@@ -109,28 +109,28 @@ func mayFail(filter []byte) bool {
 
 // dependsOnOrder reports whether a plan passes documents to a $group in an order of its own. That order
 // decides how floating-point sums are rounded, and which of several equal keys names a group.
-func (q *Question) dependsOnOrder(p *Plan) bool {
-	return q.Group != nil && q.Group.AnyOrder() && (len(p.Walks) == 0 || p.Cover != nil)
+func (q *Query) dependsOnOrder(p *Plan) bool {
+	return q.Group != nil && q.Group.AnyOrder() && (len(p.Scans) == 0 || p.Cover != nil)
 }
 
 // plans returns the query's plans with the lowest estimates.
 func (c *Choice) plans() []candidate {
-	if c.reckoning != nil {
+	if c.planner != nil {
 		return c.candidates
 	}
 	q := c.q
 	q.Explain = true
-	c.reckoning = reckon(&q, c.indexes, nil)
-	for _, p := range c.reckoning.others {
-		if q.dependsOnOrder(&p) || q.Narrow && len(p.Walks) == 0 {
+	c.planner = enumerate(&q, c.indexes, nil)
+	for _, p := range c.planner.plans {
+		if q.dependsOnOrder(&p) || q.Narrow && len(p.Scans) == 0 {
 			continue // after a collection scan, a transaction would depend on the whole collection
 		}
 		// The estimate of a scan that stops early is not trusted here.
-		p.Most = max(p.Most, p.entriesWorth(c.reckoning.docs*(nextCost+matchCost)))
+		p.MaxEntries = max(p.MaxEntries, p.abandonAfter(c.planner.docs*(nextCost+matchCost)))
 		c.candidates = append(c.candidates, candidate{p, p.identify()})
 	}
 	slices.SortStableFunc(c.candidates, func(a, b candidate) int { return cmp.Compare(a.Cost.Micros, b.Cost.Micros) })
-	c.candidates = c.candidates[:min(len(c.candidates), maxRivals)]
+	c.candidates = c.candidates[:min(len(c.candidates), maxChallengers)]
 	return c.candidates
 }
 
@@ -144,22 +144,22 @@ func (c *Choice) find(id planID) *candidate {
 }
 
 // consult runs fn under the lock if there is feedback, and returns its result. fn must not compute plans.
-func (c *Choice) consult(fn func(l *lesson) bool) bool {
-	if c.lesson == nil {
+func (c *Choice) consult(fn func(l *feedback) bool) bool {
+	if c.feedback == nil {
 		return false
 	}
-	c.lessons.mu.Lock()
-	defer c.lessons.mu.Unlock()
-	return fn(c.lesson)
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
+	return fn(c.feedback)
 }
 
 // Plan returns a proven plan whose corrected cost is below that of the static one, or nil.
 func (c *Choice) Plan() *Plan {
-	if !c.consult(func(l *lesson) bool { return l.proven }) {
+	if !c.consult(func(l *feedback) bool { return l.proven }) {
 		return nil
 	}
 	plans, static := c.plans(), c.chosen.id
-	replaced := c.consult(func(l *lesson) bool {
+	replaced := c.consult(func(l *feedback) bool {
 		for i := range plans {
 			if p := &plans[i]; l.known(p.id).proven && p.id != c.chosen.id && l.cost(p).Micros < l.cost(&c.chosen).Micros {
 				c.chosen = *p
@@ -176,8 +176,8 @@ func (c *Choice) Plan() *Plan {
 // Follow is Plan for a shard group that repeats its part of another execution. It returns that execution's plan, or
 // nil if feedback did not affect it.
 func (c *Choice) Follow(other *Choice) *Plan {
-	c.lessons, c.lesson, c.chosen.id = other.lessons, other.lesson, c.chosen.identify()
-	if !c.consult(func(l *lesson) bool { return l.proven || l.credit > 0 }) {
+	c.table, c.feedback, c.chosen.id = other.table, other.feedback, c.chosen.identify()
+	if !c.consult(func(l *feedback) bool { return l.proven || l.credit > 0 }) {
 		return nil
 	}
 	p := c.find(other.chosen.id)
@@ -191,7 +191,7 @@ func (c *Choice) Follow(other *Choice) *Plan {
 // Probe returns a plan that is likely to finish within the limit, or nil.
 func (c *Choice) Probe() (p *Plan, limit float64) {
 	var id planID
-	due := c.consult(func(l *lesson) bool {
+	due := c.consult(func(l *feedback) bool {
 		id, limit = l.probe, probeShare*l.cost(&c.chosen).Micros
 		return l.credit > 0 && id != c.chosen.id
 	})
@@ -206,31 +206,31 @@ func (c *Choice) Probe() (p *Plan, limit float64) {
 
 // Probed records whether the probe has finished within its limit. If so, it is the chosen plan.
 func (c *Choice) Probed(finished bool) {
-	c.lessons.mu.Lock()
-	defer c.lessons.mu.Unlock()
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
 	if !finished {
-		c.lesson.credit--
+		c.feedback.credit--
 		return
 	}
-	c.chosen, c.lesson.credit = *c.other, min(c.lesson.credit+probeSaving, maxCredit)
+	c.chosen, c.feedback.credit = *c.other, min(c.feedback.credit+probeSaving, maxCredit)
 }
 
 // RecordExecution records the cost of the chosen plan, and reports whether a trial is due. results is the number of
 // documents that the execution returned or aggregated, and groups the number of shard groups that took part.
-func (c *Choice) Ran(cost Cost, results, groups float64) (trial bool) {
+func (c *Choice) RecordExecution(cost Cost, results, groups float64) (trial bool) {
 	wasteful := cost.Micros > Learning.Waste*(searchCost+results*(entryCost+lookupCost+matchCost))
 	costly := cost.Micros*groups >= Learning.Costly
-	if c.lesson == nil && !(wasteful && costly && c.admit()) {
+	if c.feedback == nil && !(wasteful && costly && c.admit()) {
 		return false
 	}
-	c.lessons.mu.Lock()
-	defer c.lessons.mu.Unlock()
-	l := c.lessons.findLocked(c.key)
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
+	l := c.table.findLocked(c.key)
 	if l == nil {
-		l = &lesson{recent: cost.Micros, usual: cost.Micros}
-		c.lessons.addLocked(c.key, l)
+		l = &feedback{recent: cost.Micros, usual: cost.Micros}
+		c.table.addLocked(c.key, l)
 	}
-	c.lesson, c.cost = l, cost
+	c.feedback, c.cost = l, cost
 	l.observe(&c.chosen, cost)
 	if !wasteful || !costly && !l.proven { // a plan that has made the query cheap may still not be the best
 		return false
@@ -244,15 +244,15 @@ func (c *Choice) Ran(cost Cost, results, groups float64) (trial bool) {
 
 // Challenger returns the plan for a trial, and the cost at which it loses. It returns nil if no plan is due and can
 // win. stopsEarly is set if there may be more matches than the query needs.
-func (c *Choice) Rival(stopsEarly bool) (p *Plan, limit float64) {
+func (c *Choice) Challenger(stopsEarly bool) (p *Plan, limit float64) {
 	plans, limit := c.plans(), Learning.Margin*c.cost.Micros
-	c.lessons.mu.Lock()
-	defer c.lessons.mu.Unlock()
-	l := c.lesson
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
+	l := c.feedback
 	c.other = nil
 	for i := range plans {
 		p := &plans[i]
-		if p.id == c.chosen.id || l.known(p.id).due > l.wasteful || c.reckoning.least(&p.Plan, stopsEarly) >= limit {
+		if p.id == c.chosen.id || l.known(p.id).due > l.wasteful || c.planner.minCost(&p.Plan, stopsEarly) >= limit {
 			continue
 		}
 		if c.other == nil || l.cost(p).Micros < l.cost(c.other).Micros {
@@ -263,22 +263,22 @@ func (c *Choice) Rival(stopsEarly bool) (p *Plan, limit float64) {
 		l.nextTrial = l.wasteful + Learning.Retry
 		return nil, 0
 	}
-	c.lessons.trials++
+	c.table.trials++
 	return &c.other.Plan, limit
 }
 
 // minCost returns what a plan costs even if its predicates are correlated in its favor.
-func (r *reckoning) least(p *Plan, stopsEarly bool) (micros float64) {
-	if len(p.Walks) == 0 {
+func (r *planner) minCost(p *Plan, stopsEarly bool) (micros float64) {
+	if len(p.Scans) == 0 {
 		if byID, _ := SortsByID(r.Sort); stopsEarly && r.First > 0 && (r.Sort == nil || byID) {
 			return 0
 		}
 		return r.docs * (nextCost + matchCost)
 	}
-	for i := range p.Walks {
-		micros += p.Walks[i].seeks() * searchCost
+	for i := range p.Scans {
+		micros += p.Scans[i].seeks() * searchCost
 		if !p.Ordered || !stopsEarly {
-			micros += p.Walks[i].Rows * entryCost
+			micros += p.Scans[i].Rows * entryCost
 		}
 	}
 	return micros
@@ -295,12 +295,12 @@ func SortsByID(s *query.Sort) (ok, reverse bool) {
 
 // Tried records the result of the challenger's trial. cost is used only if it has won.
 func (c *Choice) Tried(cost Cost, won bool) {
-	c.lessons.mu.Lock()
-	defer c.lessons.mu.Unlock()
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
 	if !won {
-		c.lesson.lose(c.other.id)
-	} else if c.lesson.win(c.other, &c.chosen, cost, c.cost) {
-		c.lessons.promotions++
+		c.feedback.lose(c.other.id)
+	} else if c.feedback.win(c.other, &c.chosen, cost, c.cost) {
+		c.table.promotions++
 	}
 }
 
@@ -308,30 +308,30 @@ func (c *Choice) Tried(cost Cost, won bool) {
 // reasons. Only those texts have figures, because a user who may read only part of the collection does not receive
 // them.
 func (c *Choice) Explain(p *Plan) {
-	if !c.consult(func(l *lesson) bool { return l.wasteful >= Learning.Frequent }) {
+	if !c.consult(func(l *feedback) bool { return l.wasteful >= Learning.Frequent }) {
 		return
 	}
 	c.plans()
-	c.lessons.mu.Lock()
-	defer c.lessons.mu.Unlock()
-	r, l := *c.reckoning, c.lesson
-	r.best, r.others = c.chosen.Plan, slices.Clone(r.others)
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
+	r, l := *c.planner, c.feedback
+	r.best, r.plans = c.chosen.Plan, slices.Clone(r.plans)
 	if l.credit <= 0 || l.probe != c.chosen.id { // a probe's record has only its expensive executions
 		r.best.Cost = l.cost(&c.chosen)
 	}
-	for i := range r.others {
-		o := candidate{r.others[i], r.others[i].identify()}
+	for i := range r.plans {
+		o := candidate{r.plans[i], r.plans[i].identify()}
 		if o.id == c.chosen.id && o.Cost == c.chosen.Cost {
-			r.others[i] = r.best
+			r.plans[i] = r.best
 			continue
 		}
-		r.others[i].Cost, r.others[i].why = l.cost(&o), l.why(&o, r.best.Cost.Micros)
+		r.plans[i].Cost, r.plans[i].why = l.cost(&o), l.why(&o, r.best.Cost.Micros)
 	}
-	p.Cost, p.Others = r.best.Cost, r.lost()
+	p.Cost, p.Rejected = r.best.Cost, r.rejected()
 }
 
 // why describes the feedback on a plan that lost to one with the cost best. It is empty if there is only an estimate.
-func (l *lesson) why(p *candidate, best float64) (text string) {
+func (l *feedback) why(p *candidate, best float64) (text string) {
 	r, cost := l.known(p.id), l.cost(p)
 	switch {
 	case r.wins > 0:

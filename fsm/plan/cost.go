@@ -34,7 +34,7 @@ type Cost struct {
 }
 
 // examined estimates how many of the candidates are examined before the limit is reached.
-func (r *reckoning) reach(candidates float64, firstWillDo bool) float64 {
+func (r *planner) examined(candidates float64, firstWillDo bool) float64 {
 	if !firstWillDo || r.First == 0 || float64(r.First) >= r.match {
 		return candidates
 	}
@@ -42,24 +42,24 @@ func (r *reckoning) reach(candidates float64, firstWillDo bool) float64 {
 }
 
 // estimateCost applies the cost model: the rows that a plan reads, times the constants above.
-func (r *reckoning) price(p *Plan) (c Cost) {
+func (r *planner) estimateCost(p *Plan) (c Cost) {
 	c.Found = r.match
-	if len(p.Walks) == 0 {
-		c.Docs = r.reach(r.docs, r.Sort == nil)
+	if len(p.Scans) == 0 {
+		c.Docs = r.examined(r.docs, r.Sort == nil)
 		c.Micros = c.Docs * (nextCost + r.filter)
 	} else {
 		searches, gaps, candidates, step := 0.0, 0.0, 0.0, entryCost
-		for i := range p.Walks {
-			searches, gaps = searches+p.Walks[i].seeks(), gaps+p.Walks[i].gaps
-			c.Keys += p.Walks[i].Rows
+		for i := range p.Scans {
+			searches, gaps = searches+p.Scans[i].seeks(), gaps+p.Scans[i].gaps
+			c.Keys += p.Scans[i].Rows
 		}
-		if candidates = c.Keys; p.Both {
+		if candidates = c.Keys; p.Intersect {
 			candidates = r.docs
-			for i := range p.Walks {
-				candidates *= min(1, p.Walks[i].Rows/r.docs)
+			for i := range p.Scans {
+				candidates *= min(1, p.Scans[i].Rows/r.docs)
 			}
 		}
-		if candidates = r.reach(candidates, r.Sort == nil || p.Ordered); p.Ordered || p.Decided && r.Count {
+		if candidates = r.examined(candidates, r.Sort == nil || p.Ordered); p.Ordered || p.Decided && r.Count {
 			c.Keys = candidates
 		}
 		if values, ok := r.sortValues(p); ok && values*r.docs/r.match < candidates {
@@ -68,7 +68,7 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 			candidates = values * r.docs / r.match
 		}
 		if p.EachValue {
-			s := p.Walks[0].Index.Stats
+			s := p.Scans[0].Index.Stats
 			searches += s.distinct[0]
 			candidates = s.distinct[0] + s.entries*s.nulls(0)
 			c.Keys = candidates
@@ -81,14 +81,14 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 		case p.Cover != nil && p.Cover.stored:
 			c.Micros = candidates * r.filter
 		case p.Cover != nil:
-			c.Docs = candidates * p.Cover.untold
+			c.Docs = candidates * p.Cover.fetchFraction
 			c.Micros = candidates * (decodeCost + r.filter)
 		default:
 			c.Docs = candidates
 			c.Micros = candidates * r.filter
 		}
 		c.Keys += gaps
-		c.Micros += searches*searchCost + c.Keys*step + c.Docs*lookupCost + float64(len(p.Named))*namedCost
+		c.Micros += searches*searchCost + c.Keys*step + c.Docs*lookupCost + float64(len(p.ExtraIDs))*namedCost
 	}
 	if r.Sort != nil && !p.Ordered {
 		c.Micros += r.match * sortCost
@@ -98,7 +98,7 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 
 // Spent returns the cost of what a plan has read so far, by the same model.
 func (p *Plan) Spent(entries, documents uint64) float64 {
-	if len(p.Walks) == 0 && p.IDs == 0 {
+	if len(p.Scans) == 0 && p.IDs == 0 {
 		return float64(documents) * (nextCost + matchCost)
 	}
 	return searchCost + float64(entries)*entryCost + float64(documents)*(lookupCost+matchCost)
@@ -106,16 +106,16 @@ func (p *Plan) Spent(entries, documents uint64) float64 {
 
 // Work is like Spent, but includes the steps in which the plans of one query differ: seeks in each of the shard
 // groups, reverse scans, and documents that are built from entries.
-func (p *Plan) Work(r *Ran, groups uint64) float64 {
-	if len(p.Walks) == 0 {
+func (p *Plan) Work(r *ExecStats, groups uint64) float64 {
+	if len(p.Scans) == 0 {
 		return p.Spent(0, r.Docs)
 	}
 	seeks, step := 0.0, entryCost
-	for i := range p.Walks {
-		seeks += p.Walks[i].seeks()
+	for i := range p.Scans {
+		seeks += p.Scans[i].seeks()
 	}
 	if p.Reverse {
 		step = backCost
 	}
-	return seeks*float64(groups)*searchCost + float64(r.All())*step + float64(r.Told)*(decodeCost+matchCost) + float64(r.Docs)*(lookupCost+matchCost)
+	return seeks*float64(groups)*searchCost + float64(r.All())*step + float64(r.Covered)*(decodeCost+matchCost) + float64(r.Docs)*(lookupCost+matchCost)
 }

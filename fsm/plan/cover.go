@@ -16,14 +16,14 @@ import (
 // reads, so the same operators run over entries and over documents. An index with included fields stores these
 // documents. For any other index, Cover decodes the keys.
 type Cover struct {
-	index  *Index
-	stored bool      // the entries store all that the query reads
-	named  bool      // the query reads document IDs
-	showID bool      // its result may contain them
-	testID bool      // its filter may read them
-	fields []covered // sorted by name
-	shown  []int     // the index fields whose values are returned
-	untold float64   // estimated fraction of the entries that do not determine those values
+	index         *Index
+	stored        bool      // the entries store all that the query reads
+	needsID       bool      // the query reads document IDs
+	showID        bool      // its result may contain them
+	testID        bool      // its filter may read them
+	fields        []covered // sorted by name
+	shown         []int     // the index fields whose values are returned
+	fetchFraction float64   // estimated fraction of the entries that do not determine those values
 }
 
 type covered struct {
@@ -34,17 +34,17 @@ type covered struct {
 // cover returns the Cover with which an index serves the query, or nil if the index does not cover it. A key does not
 // record the order of a document's fields, so at most one field may be returned. That order does not matter to a
 // $group.
-func (q *Question) cover(x *Index) *Cover {
-	if !q.Bare || q.Sort.Natural() != 0 || x.IsOrder() { // no entry has both fields and the position
+func (q *Query) cover(x *Index) *Cover {
+	if !q.FieldsOnly || q.Sort.Natural() != 0 || x.IsOrder() { // no entry has both fields and the position
 		return nil
 	}
 	if named, ok := q.stored(x); ok {
-		return &Cover{index: x, stored: true, named: named}
+		return &Cover{index: x, stored: true, needsID: named}
 	}
-	if !x.whole() || x.Unordered() {
+	if !x.hasExactKeys() || x.Unordered() {
 		return nil
 	}
-	looked, ok := q.Filter.Paths()
+	read, ok := q.Filter.Paths()
 	if !ok {
 		return nil
 	}
@@ -55,7 +55,7 @@ func (q *Question) cover(x *Index) *Cover {
 		}
 		for _, f := range by {
 			if !isID(f.Path) {
-				looked = append(looked, f.Path)
+				read = append(read, f.Path)
 			}
 		}
 	}
@@ -79,12 +79,12 @@ func (q *Question) cover(x *Index) *Cover {
 			return nil
 		}
 	}
-	if len(shown) > 1 && q.Group == nil || len(shown) > 0 && x.Traits&index.Alike != 0 && !mutant.On(mutant.PlanCoverWrites) {
+	if len(shown) > 1 && q.Group == nil || len(shown) > 0 && x.Traits&index.Lossy != 0 && !mutant.On(mutant.PlanCoverWrites) {
 		return nil
 	}
 	tested, known := q.Filter.Reads()
-	c := &Cover{index: x, named: true, showID: showID, testID: !known || slices.ContainsFunc(tested, isID)}
-	all := append(looked, shown...)
+	c := &Cover{index: x, needsID: true, showID: showID, testID: !known || slices.ContainsFunc(tested, isID)}
+	all := append(read, shown...)
 	slices.Sort(all)
 	all = slices.Compact(all)
 	for i, path := range all {
@@ -98,7 +98,7 @@ func (q *Question) cover(x *Index) *Cover {
 		if slices.Contains(shown, path) {
 			c.shown = append(c.shown, field)
 			if x.Stats != nil {
-				c.untold = min(1, c.untold+x.Stats.nulls(field))
+				c.fetchFraction = min(1, c.fetchFraction+x.Stats.nulls(field))
 			}
 		}
 		c.fields = append(c.fields, covered{field, strings.Split(path, ".")})
@@ -114,7 +114,7 @@ func isID(path string) bool {
 }
 
 // NeedsID reports whether the documents need their IDs, in addition to what Body returns.
-func (c *Cover) Named() bool { return c.named }
+func (c *Cover) NeedsID() bool { return c.needsID }
 
 // Deciding returns the length of the prefix of an entry's key from which Body builds the document. It is 0 if the
 // document comes from what the entry stores, or if the filter or the result may use its ID.
@@ -142,12 +142,12 @@ func (c *Cover) Serves(id string) bool {
 // CoverFilter returns a Cover of the plan's first index for the filter alone, or nil if the filter needs the
 // documents.
 func (p *Plan) CoverFilter(f *query.Filter) *Cover {
-	return (&Question{Filter: f, Bare: true}).cover(p.Walks[0].Index)
+	return (&Query{Filter: f, FieldsOnly: true}).cover(p.Scans[0].Index)
 }
 
 // AppendSortKey appends the sort key (query.Sort.AppendKey) of the document that has an entry of an ordered plan.
 func (p *Plan) AppendSortKey(dst, entry []byte) []byte {
-	w := &p.Walks[0]
+	w := &p.Scans[0]
 	for _, by := range w.by {
 		rest := entry
 		for _, f := range w.Index.Spec().Fields {
@@ -168,13 +168,13 @@ func (p *Plan) AppendSortKey(dst, entry []byte) []byte {
 // HasTies reports whether the entries of an ordered plan have only a prefix of the sort key. The insertion order that
 // breaks its ties is in the documents.
 func (p *Plan) HasTies(s *query.Sort) bool {
-	return s.Natural() != 0 && len(p.Walks) > 0 && !p.Walks[0].Index.IsOrder()
+	return s.Natural() != 0 && len(p.Scans) > 0 && !p.Scans[0].Index.IsOrder()
 }
 
 // EntryPart returns the part of a sort key that AppendSortKey finds in an entry.
 func (p *Plan) EntryPart(key []byte) []byte {
 	n := 0
-	for _, by := range p.Walks[0].by {
+	for _, by := range p.Scans[0].by {
 		n += doc.OrderedKeyLen(key[n:], flipOf(by.Down))
 	}
 	return key[:n]
@@ -190,7 +190,7 @@ func flipOf(descending bool) byte {
 
 // stored reports whether the index's entries store all that the query reads (ok), and whether the query reads
 // document IDs (named).
-func (q *Question) stored(x *Index) (named, ok bool) {
+func (q *Query) stored(x *Index) (named, ok bool) {
 	if len(x.Spec().Include) == 0 {
 		return false, false
 	}
@@ -210,7 +210,7 @@ func (x *Index) field(path string) int {
 }
 
 // hasExactKeys reports whether the index has one entry for each of its documents, with untruncated values.
-func (x *Index) whole() bool { return x.Traits&^index.Alike == 0 }
+func (x *Index) hasExactKeys() bool { return x.Traits&^index.Lossy == 0 }
 
 // Body builds a document from an entry's key and stored fields. ok is false if the entry does not determine it, and
 // the caller must fetch the document.

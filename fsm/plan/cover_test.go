@@ -24,8 +24,8 @@ func TestCoverPreservesRepresentation(t *testing.T) {
 		t.Fatal(err)
 	}
 	for value, exact := range map[string]bool{`1`: true, `2.5`: true, `1.0`: false, `{"$numberDecimal":"2.50"}`: false} {
-		for name, q := range map[string]Question{"projection": {Fields: fields}, "distinct": {Values: values}, "group": {Group: group}} {
-			q.Filter, q.Bare, q.Explain = filter, true, true
+		for name, q := range map[string]Query{"projection": {Fields: fields}, "distinct": {Values: values}, "group": {Group: group}} {
+			q.Filter, q.FieldsOnly, q.Explain = filter, true, true
 			c := trial{t: t, name: name + " of " + value, q: q, docs: []doc.Raw{raw(t, `{"a":3}`), raw(t, `{"a":`+value+`}`)}}
 			c.all = []indexed{{Index: Index{Index: x}}}
 			for n, body := range c.docs {
@@ -33,8 +33,8 @@ func TestCoverPreservesRepresentation(t *testing.T) {
 			}
 			slices.SortFunc(c.all[0].entries, func(a, b entry) int { return bytes.Compare(a.key, b.key) })
 			covered := false
-			for _, p := range reckon(&c.q, []Index{c.all[0].Index}, nil).others {
-				if p.Walks != nil {
+			for _, p := range enumerate(&c.q, []Index{c.all[0].Index}, nil).plans {
+				if p.Scans != nil {
 					c.check(&p)
 					covered = covered || p.Cover != nil
 				}

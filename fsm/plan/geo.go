@@ -22,7 +22,7 @@ const (
 
 // byRegion is planScan for a geospatial index. The bounds are the cells of a region, after the values of the
 // preceding fields.
-func (x *Index) byRegion(all []query.Ask) (w Walk, ok bool) {
+func (x *Index) byRegion(all []query.Predicate) (w IndexScan, ok bool) {
 	g := x.Derived().(*index.Geo)
 	for _, a := range all {
 		field := x.field(a.RegionPath)
@@ -35,12 +35,12 @@ func (x *Index) byRegion(all []query.Ask) (w Walk, ok bool) {
 		}
 		prefixes := x.prefixes(all, field)
 		if prefixes == nil {
-			w, ok = Walk{Index: x, Keys: []index.Range{index.All}, share: 1}, true
+			w, ok = IndexScan{Index: x, Keys: []index.Range{index.All}, selectivity: 1}, true
 			continue
 		}
-		w = Walk{Index: x, Bound: field + 1, Fixed: field}
+		w = IndexScan{Index: x, Bound: field + 1, Fixed: field}
 		if len(prefixes) == 1 {
-			w.One = field
+			w.Single = field
 		}
 		spans := x.spans(cells)
 		for _, prefix := range prefixes {
@@ -49,9 +49,10 @@ func (x *Index) byRegion(all []query.Ask) (w Walk, ok bool) {
 			}
 		}
 		for _, c := range cells {
-			w.share += math.Ldexp(1, -2*c.Level())
+			w.selectivity += math.Ldexp(1, -2*c.Level())
 		}
-		w.Keys, w.share = ranges(w.Keys).tidy(), min(w.share, maxRegionShare)*math.Pow(guessEqual, float64(field))
+		w.Keys, w.selectivity = ranges(w.Keys).normalize(),
+			min(w.selectivity, maxRegionShare)*math.Pow(guessEqual, float64(field))
 		return w, true
 	}
 	return w, ok
@@ -85,7 +86,7 @@ func (x *Index) spans(cells []geo.Cell) (spans [][2]geo.Cell) {
 
 // prefixes returns the keys of the values to which the predicates fix the fields before a geospatial one. It returns
 // nil unless those fields are fixed to a few values.
-func (x *Index) prefixes(all []query.Ask, field int) [][]byte {
+func (x *Index) prefixes(all []query.Predicate, field int) [][]byte {
 	prefixes := [][]byte{{}}
 	for i := range field {
 		some := x.ordinaryBounds(all, i)
@@ -105,7 +106,7 @@ func (x *Index) prefixes(all []query.Ask, field int) [][]byte {
 }
 
 // ordinaryBounds is bounds for a field of a geospatial index. A geospatial field has none.
-func (x *Index) ordinaryBounds(all []query.Ask, field int) ranges {
+func (x *Index) ordinaryBounds(all []query.Predicate, field int) ranges {
 	if field == len(x.Spec().Fields) || slices.Contains(x.Derived().(*index.Geo).Fields, field) {
 		return nil
 	}
@@ -114,13 +115,13 @@ func (x *Index) ordinaryBounds(all []query.Ask, field int) ranges {
 }
 
 // comparisons returns the predicates of a filter that the index can use.
-func (x *Index) comparisons(f *query.Filter) []query.Ask {
-	ask, _, same := asks(f, []Index{*x})
+func (x *Index) comparisons(f *query.Filter) []query.Predicate {
+	pred, _, same := extractPredicate(f, []Index{*x})
 	if len(same) == 0 {
 		return nil
 	}
-	dropLongLists(&ask, longList)
-	return x.collatable(conjunction(nil, &ask))
+	dropLongLists(&pred, longList)
+	return x.collatable(conjunction(nil, &pred))
 }
 
 // Around returns the bounds that a filter puts on the fields around a geospatial one. A matching document has a key
@@ -133,7 +134,7 @@ func (x *Index) Around(f *query.Filter, field int) (prefixes [][]byte, after []i
 	for _, r := range x.ordinaryBounds(all, field+1) {
 		after = append(after, x.AppendRange(nil, field+1, r))
 	}
-	return x.prefixes(all, field), ranges(after).tidy()
+	return x.prefixes(all, field), ranges(after).normalize()
 }
 
 // Complete reports whether an index, which may be partial, has every document that matches a filter.

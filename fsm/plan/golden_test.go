@@ -101,7 +101,7 @@ func (p *pool) known(t testing.TB) (out []Index) {
 			}
 		}
 		slices.SortFunc(keys, bytes.Compare)
-		c := NewCounter(x)
+		c := NewStatsBuilder(x)
 		for _, key := range keys {
 			c.Add(key)
 		}
@@ -113,7 +113,7 @@ func (p *pool) known(t testing.TB) (out []Index) {
 }
 
 // asked reads a query of the golden file: collection, filter and options, two spaces between.
-func asked(t *testing.T, line string) (collection string, q Question) {
+func asked(t *testing.T, line string) (collection string, q Query) {
 	parts := strings.Split(line, "  ")
 	filter := "{}"
 	if len(parts) > 1 {
@@ -125,7 +125,7 @@ func asked(t *testing.T, line string) (collection string, q Question) {
 		}
 	}
 	var err error
-	q = Question{Documents: goldenDocuments, InOrder: true, First: 100_000}
+	q = Query{Documents: goldenDocuments, InOrder: true, First: 100_000}
 	q.Filter, err = query.ParseFilter(raw(t, filter), query.Options{})
 	must(err)
 	for _, option := range parts[min(2, len(parts)):] {
@@ -136,15 +136,15 @@ func asked(t *testing.T, line string) (collection string, q Question) {
 			q.First, err = strconv.ParseUint(v, 10, 64)
 		case "fields":
 			q.Fields, err = query.ParseProjection(raw(t, v), query.Options{})
-			q.Bare = true
+			q.FieldsOnly = true
 		case "distinct":
 			q.Values, err = query.ParseValues(doc.AppendString(nil, v), query.Options{})
-			q.Bare, q.First, q.InOrder = true, 0, false
+			q.FieldsOnly, q.First, q.InOrder = true, 0, false
 		case "group":
 			q.Group, err = query.ParseGrouping(raw(t, v), query.Options{})
-			q.Bare, q.First, q.InOrder = true, 0, false
+			q.FieldsOnly, q.First, q.InOrder = true, 0, false
 		case "count":
-			q.Count, q.Bare, q.First, q.InOrder = true, true, 0, false
+			q.Count, q.FieldsOnly, q.First, q.InOrder = true, true, 0, false
 		default:
 			err = fmt.Errorf("no option %s", name)
 		}

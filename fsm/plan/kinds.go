@@ -15,11 +15,11 @@ type Kind interface {
 	index.Kind
 	// Ranges returns ranges that contain a key of every document that satisfies all predicates. They may contain
 	// more, because the filter is applied afterwards. ok is false if the index cannot serve the predicates.
-	Ranges(x *index.Index, all []query.Ask) (keys []index.Range, ok bool)
+	Ranges(x *index.Index, all []query.Predicate) (keys []index.Range, ok bool)
 }
 
 // kinds plans an index scan for each name of index.Kind.
-var kinds = map[string]func(*Index, []query.Ask) (Walk, bool){
+var kinds = map[string]func(*Index, []query.Predicate) (IndexScan, bool){
 	index.Ordered:  (*Index).byFields,
 	index.Wildcard: (*Index).byPath,
 }
@@ -27,9 +27,9 @@ var kinds = map[string]func(*Index, []query.Ask) (Walk, bool){
 // Register adds a kind of index, which a definition selects by name. Call it during initialization.
 func Register(name string, kind Kind) {
 	index.Register(name, kind)
-	kinds[name] = func(x *Index, all []query.Ask) (Walk, bool) {
+	kinds[name] = func(x *Index, all []query.Predicate) (IndexScan, bool) {
 		keys, ok := kind.Ranges(x.Index, all)
-		w := Walk{Index: x, Keys: ranges(keys).tidy(), Bound: 1}
+		w := IndexScan{Index: x, Keys: ranges(keys).normalize(), Bound: 1}
 		if ranges(w.Keys).points() {
 			w.Fixed = 1
 		}
@@ -40,7 +40,7 @@ func Register(name string, kind Kind) {
 // extractPredicate returns the filter's predicate, whether it expresses the whole filter, and the indexes that can
 // serve it. An index with another collation serves only predicates without strings. If such an index is partial, it
 // may lack matching documents, and is dropped.
-func asks(f *query.Filter, indexes []Index) (ask query.Ask, whole bool, same []Index) {
+func extractPredicate(f *query.Filter, indexes []Index) (pred query.Predicate, whole bool, same []Index) {
 	order := f.Order()
 	same = make([]Index, 0, len(indexes))
 	for _, x := range indexes {
@@ -53,24 +53,24 @@ func asks(f *query.Filter, indexes []Index) (ask query.Ask, whole bool, same []I
 		}
 	}
 	if order == nil {
-		ask, whole = f.Ask()
-		return ask, whole, same
+		pred, whole = f.Predicate()
+		return pred, whole, same
 	}
 	if len(same) > 0 {
-		ask, whole = f.AskCollated()
-		withoutPatterns(&ask)
+		pred, whole = f.CollatedPredicate()
+		withoutPatterns(&pred)
 	}
-	return ask, whole, same
+	return pred, whole, same
 }
 
 func hasOtherOrder(x Index) bool { return x.otherOrder }
 
 // withoutText returns the predicates whose result does not depend on a collation.
-func withoutText(all []query.Ask) []query.Ask {
+func withoutText(all []query.Predicate) []query.Predicate {
 	out := slices.Clone(all)
 	for i := range out {
 		if slices.ContainsFunc(out[i].In, collation.HasText) {
-			out[i] = query.Ask{}
+			out[i] = query.Predicate{}
 		}
 		out[i].Of = withoutText(out[i].Of)
 	}
@@ -79,9 +79,9 @@ func withoutText(all []query.Ask) []query.Ask {
 
 // withoutPatterns removes the predicates of regular expressions. They match the original strings, and an index with a
 // collation has collation keys instead.
-func withoutPatterns(a *query.Ask) {
-	if a.Kind == query.AskPrefix {
-		*a = query.Ask{}
+func withoutPatterns(a *query.Predicate) {
+	if a.Kind == query.PredPrefix {
+		*a = query.Predicate{}
 	}
 	for i := range a.Of {
 		withoutPatterns(&a.Of[i])
@@ -90,7 +90,7 @@ func withoutPatterns(a *query.Ask) {
 
 // collatable returns the predicates in the form in which the index's collation can serve them. An index with outdated
 // collation keys finds equal strings, but its order of strings is not the query's.
-func (x *Index) collatable(all []query.Ask) []query.Ask {
+func (x *Index) collatable(all []query.Predicate) []query.Predicate {
 	if x.otherOrder && !mutant.On(mutant.PlanOtherOrder) {
 		return withoutText(all)
 	}
@@ -100,15 +100,15 @@ func (x *Index) collatable(all []query.Ask) []query.Ask {
 	out := slices.Clone(all)
 	for i := range out {
 		a := &out[i]
-		if a.Kind == query.AskNot {
-			*a = query.Ask{} // strings that differ may have one outdated key
+		if a.Kind == query.PredNot {
+			*a = query.Predicate{} // strings that differ may have one outdated key
 		}
 		a.Of, a.In = x.collatable(a.Of), slices.Clone(a.In)
 		for j, v := range a.In {
-			if v.Kind() == doc.KindString && (a.Kind == query.AskEqual || a.Kind == query.AskIn) {
+			if v.Kind() == doc.KindString && (a.Kind == query.PredEqual || a.Kind == query.PredIn) {
 				a.In[j] = x.Order().Downgrade(v)
 			} else if collation.HasText(v) {
-				*a = query.Ask{}
+				*a = query.Predicate{}
 				break
 			}
 		}
@@ -118,7 +118,7 @@ func (x *Index) collatable(all []query.Ask) []query.Ask {
 
 // bounded is bounds for the index field at a position. A hashed field can be bounded only to single values, and never
 // exactly.
-func (x *Index) bounded(all []query.Ask, field int) (some ranges, exact int) {
+func (x *Index) bounded(all []query.Predicate, field int) (some ranges, exact int) {
 	f := x.Spec().Fields[field]
 	some, exact = x.bounds(all, f.Path)
 	if !f.Hashed {
@@ -132,7 +132,7 @@ func (x *Index) bounded(all []query.Ask, field int) (some ranges, exact int) {
 
 // byPath is planScan for a wildcard index. It uses the predicates on one path. A document without the field has no
 // key for it, so the index cannot serve null.
-func (x *Index) byPath(all []query.Ask) (w Walk, ok bool) {
+func (x *Index) byPath(all []query.Predicate) (w IndexScan, ok bool) {
 	var best ranges
 	path := ""
 	for i := range all {
@@ -140,7 +140,7 @@ func (x *Index) byPath(all []query.Ask) (w Walk, ok bool) {
 			continue
 		}
 		some, _ := x.bounds(slices.DeleteFunc(slices.Clone(all), admitsMap), all[i].Path)
-		if some == nil || !some.within(&index.Something) {
+		if some == nil || !some.within(&index.NonNull) {
 			continue
 		}
 		if best == nil || some.narrower(best) {
@@ -150,11 +150,11 @@ func (x *Index) byPath(all []query.Ask) (w Walk, ok bool) {
 	if best == nil || len(best) > maxList {
 		return w, false
 	}
-	w = Walk{Index: x, Keys: make([]index.Range, 0, len(best)), Bound: 1, last: best}
+	w = IndexScan{Index: x, Keys: make([]index.Range, 0, len(best)), Bound: 1, last: best}
 	for _, r := range best {
 		w.Keys = append(w.Keys, x.AtPath(path, r))
 	}
-	if w.Keys = ranges(w.Keys).tidy(); best.points() {
+	if w.Keys = ranges(w.Keys).normalize(); best.points() {
 		w.Fixed = 1
 	}
 	return w, true
@@ -162,20 +162,22 @@ func (x *Index) byPath(all []query.Ask) (w Walk, ok bool) {
 
 // admitsMap reports whether a predicate can hold for an object. A wildcard index has keys for an object's fields, not
 // for the object.
-func admitsMap(a query.Ask) bool {
-	return a.Kind == query.AskNot || slices.ContainsFunc(a.In, func(v doc.Raw) bool {
+func admitsMap(a query.Predicate) bool {
+	return a.Kind == query.PredNot || slices.ContainsFunc(a.In, func(v doc.Raw) bool {
 		name, _ := v.Text()
-		return v.Kind() == doc.KindMap || a.Kind == query.AskType && string(name) == "object"
+		return v.Kind() == doc.KindMap || a.Kind == query.PredType && string(name) == "object"
 	})
 }
 
 // Prefix returns the keys of the values that a filter gives the first n fields of an index. ok is false unless it
 // has an equality for each of them.
 func Prefix(x *index.Index, f *query.Filter, n int) (prefix []byte, ok bool) {
-	ask, _ := f.Ask()
-	all := conjunction(nil, &ask)
+	pred, _ := f.Predicate()
+	all := conjunction(nil, &pred)
 	for i, field := range x.Spec().Fields[:n] {
-		at := slices.IndexFunc(all, func(a query.Ask) bool { return a.Kind == query.AskEqual && a.Path == field.Path })
+		at := slices.IndexFunc(all, func(a query.Predicate) bool {
+			return a.Kind == query.PredEqual && a.Path == field.Path
+		})
 		if at < 0 {
 			return nil, false
 		}

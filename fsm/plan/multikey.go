@@ -13,8 +13,8 @@ import (
 // combinable returns the predicates that may bound a multikey index together. {"l.a": 1, "l.b": 2} also matches if
 // two elements of l have one value each, and then no key has both. So among fields that may lead through the same
 // array only the first is bounded, unless one $elemMatch compares them.
-func (x *Index) combinable(all []query.Ask) []query.Ask {
-	if x.Traits&index.Many == 0 || !x.PerElement() {
+func (x *Index) combinable(all []query.Predicate) []query.Predicate {
+	if x.Traits&index.Multikey == 0 || !x.PerElement() {
 		return all
 	}
 	fields := x.Spec().Fields
@@ -29,7 +29,7 @@ func (x *Index) combinable(all []query.Ask) []query.Ask {
 			continue
 		}
 		element, together := sharedElement(all, related)
-		all = slices.DeleteFunc(slices.Clone(all), func(a query.Ask) bool {
+		all = slices.DeleteFunc(slices.Clone(all), func(a query.Predicate) bool {
 			at := slices.Index(related, a.Path)
 			return at >= together || at >= 0 && element != nil && a.Element != element
 		})
@@ -40,12 +40,13 @@ func (x *Index) combinable(all []query.Ask) []query.Ask {
 // decidesMultikey reports whether every entry that a scan finds in a multikey index belongs to a matching document.
 // That holds if the filter is one positive predicate for each bounded field, because any element satisfies it
 // regardless of the others. A path with a number is excluded: it has keys for more values than the filter compares.
-func (r *reckoning) decidesMultikey(w *Walk) bool {
+func (r *planner) decidesMultikey(w *IndexScan) bool {
 	x := w.Index
-	if !r.whole || x.Traits&^index.Alike != index.Many || x.Unordered() || len(r.all) != w.Bound || !r.told(w) {
+	if !r.whole || x.Traits&^index.Lossy != index.Multikey || x.Unordered() || len(r.all) != w.Bound ||
+		!r.boundsAreExact(w) {
 		return false
 	}
-	return !slices.ContainsFunc(r.all, func(a query.Ask) bool {
+	return !slices.ContainsFunc(r.all, func(a query.Predicate) bool {
 		_, positive := compared[a.Kind]
 		return !positive || a.Element != nil || slices.ContainsFunc(strings.Split(a.Path, "."), isPosition)
 	})
@@ -69,7 +70,7 @@ func (x *Index) leader(path string) int {
 // sharedElement returns the $elemMatch that compares the longest prefix of paths, and the length of that prefix. It
 // returns nil and 1 if none compares two. The paths must diverge directly inside the element, or they might lead
 // through another array there.
-func sharedElement(all []query.Ask, paths []string) (element *query.Element, most int) {
+func sharedElement(all []query.Predicate, paths []string) (element *query.Element, most int) {
 	most = 1
 	for _, a := range all {
 		if a.Element == nil || a.Path != paths[0] {

@@ -48,8 +48,8 @@ func TestMultikeyPlansFindWhatMatches(t *testing.T) {
 		if c.q.Filter, err = query.ParseFilter(raw(t, c.name), query.Options{}); err != nil {
 			t.Fatal(err)
 		}
-		for _, p := range Plans(Question{Filter: c.q.Filter, Must: true}, []Index{c.all[0].Index}) {
-			if c.check(&p) > 0 && p.Walks[0].Bound > 1 && paths[0] != "c" && paths[1] != "c" {
+		for _, p := range Plans(Query{Filter: c.q.Filter, RequireIndex: true}, []Index{c.all[0].Index}) {
+			if c.check(&p) > 0 && p.Scans[0].Bound > 1 && paths[0] != "c" && paths[1] != "c" {
 				together++
 			}
 		}
@@ -81,8 +81,9 @@ func TestMultikeyDecides(t *testing.T) {
 		if err != nil {
 			continue
 		}
-		c.q, c.name = Question{Filter: filter, Count: true, Must: true}, fmt.Sprintf("seed %d, query %d, %s", *seed, n, text)
-		if p := Choose(c.q, []Index{c.all[0].Index}); p.Decided && c.all[0].Traits&index.Many != 0 && c.check(&p) > 0 {
+		c.q, c.name = Query{Filter: filter, Count: true, RequireIndex: true}, fmt.Sprintf("seed %d, query %d, %s", *seed, n, text)
+		if p := Choose(c.q, []Index{c.all[0].Index}); p.Decided && c.all[0].Traits&index.Multikey != 0 &&
+			c.check(&p) > 0 {
 			if decided++; p.Exact {
 				exact++
 			}
@@ -113,7 +114,9 @@ func TestScalarConditions(t *testing.T) {
 		if c.q.Filter, err = query.ParseFilter(raw(t, c.name), query.Options{}); err != nil {
 			t.Fatal(err)
 		}
-		for _, p := range Plans(Question{Filter: c.q.Filter, Must: true, Bare: true}, []Index{c.all[0].Index}) {
+		for _, p := range Plans(Query{
+			Filter: c.q.Filter, RequireIndex: true, FieldsOnly: true,
+		}, []Index{c.all[0].Index}) {
 			if c.check(&p); p.Exact {
 				exact++
 			}

@@ -6,15 +6,15 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-var operators = map[query.AskKind]string{
-	query.AskEqual: "$eq", query.AskLess: "$lt", query.AskLessOrEqual: "$lte", query.AskGreater: "$gt", query.AskGreaterOrEqual: "$gte",
+var operators = map[query.PredicateKind]string{
+	query.PredEqual: "$eq", query.PredLess: "$lt", query.PredLessOrEqual: "$lte", query.PredGreater: "$gt", query.PredGreaterOrEqual: "$gte",
 }
 
 // Necessary returns a condition for index.OfFilter that every match of a filter satisfies, or nil if it finds none
 // within maxBytes. It leaves out what a partial index cannot express.
 func Necessary(filter *query.Filter, maxBytes int) doc.Raw {
-	ask, _ := filter.Ask()
-	condition := necessary(&ask, maxBytes)
+	pred, _ := filter.Predicate()
+	condition := necessary(&pred, maxBytes)
 	if condition == nil {
 		return nil
 	}
@@ -25,8 +25,8 @@ func Necessary(filter *query.Filter, maxBytes int) doc.Raw {
 	return condition
 }
 
-func necessary(a *query.Ask, maxBytes int) (condition doc.Raw) {
-	if a.Kind == query.AskAll || a.Kind == query.AskAny {
+func necessary(a *query.Predicate, maxBytes int) (condition doc.Raw) {
+	if a.Kind == query.PredAnd || a.Kind == query.PredOr {
 		condition = necessaryOfParts(a, maxBytes)
 	} else if len(a.In) <= maxAlternatives {
 		condition = necessaryComparison(a)
@@ -38,14 +38,14 @@ func necessary(a *query.Ask, maxBytes int) (condition doc.Raw) {
 }
 
 // necessaryOfParts keeps the parts of an $and that it can express. An $or needs all of them.
-func necessaryOfParts(a *query.Ask, maxBytes int) doc.Raw {
+func necessaryOfParts(a *query.Predicate, maxBytes int) doc.Raw {
 	var parts []doc.Raw
 	for i := range a.Of {
 		part := necessary(&a.Of[i], maxBytes)
 		if part != nil {
 			parts = append(parts, part)
 			maxBytes -= len(part)
-		} else if a.Kind == query.AskAny {
+		} else if a.Kind == query.PredOr {
 			return nil
 		}
 	}
@@ -54,18 +54,18 @@ func necessaryOfParts(a *query.Ask, maxBytes int) doc.Raw {
 		return nil
 	case len(parts) == 1:
 		return parts[0]
-	case a.Kind == query.AskAny:
+	case a.Kind == query.PredOr:
 		return objectOf("$or", arrayOf(parts))
 	}
 	return objectOf("$and", arrayOf(parts))
 }
 
-func necessaryComparison(a *query.Ask) doc.Raw {
+func necessaryComparison(a *query.Predicate) doc.Raw {
 	var test doc.Raw
 	switch {
-	case a.Kind == query.AskIn:
+	case a.Kind == query.PredIn:
 		test = objectOf("$in", arrayOf(a.In))
-	case a.Kind == query.AskExists:
+	case a.Kind == query.PredExists:
 		test = objectOf("$exists", doc.AppendBool(nil, true))
 	case operators[a.Kind] != "":
 		test = objectOf(operators[a.Kind], a.In[0])
@@ -74,7 +74,7 @@ func necessaryComparison(a *query.Ask) doc.Raw {
 	}
 	condition := objectOf(a.Path, test)
 	x, err := index.OfFilter(condition)
-	if err != nil || !implied(&Index{Index: x}, []query.Ask{*a}) {
+	if err != nil || !implied(&Index{Index: x}, []query.Predicate{*a}) {
 		return nil
 	}
 	return condition

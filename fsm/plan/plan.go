@@ -20,13 +20,13 @@ type Index struct {
 }
 
 // IndexScan reads key ranges of one index. Invariant: Single <= Fixed <= Bound.
-type Walk struct {
-	Index *Index
-	Keys  []index.Range // the index bounds: sorted, disjoint ranges
-	Bound int           // number of leading fields that have bounds
-	Fixed int           // number of leading fields that are bounded to a list of values
-	One   int           // number of leading fields that are bounded to a single value
-	Rows  float64       // estimated number of entries in the ranges
+type IndexScan struct {
+	Index  *Index
+	Keys   []index.Range // the index bounds: sorted, disjoint ranges
+	Bound  int           // number of leading fields that have bounds
+	Fixed  int           // number of leading fields that are bounded to a list of values
+	Single int           // number of leading fields that are bounded to a single value
+	Rows   float64       // estimated number of entries in the ranges
 	// Dense is set if the ranges are so close together that reading the entries between them costs less than a seek
 	// for each range.
 	Dense bool
@@ -37,12 +37,12 @@ type Walk struct {
 	// ranges.
 	Merged int
 
-	share  float64 // estimated fraction of all documents that a geospatial scan finds
-	gaps   float64 // estimated entries outside the ranges that a dense scan or a skip scan reads
-	told   int     // number of predicates that hold for every document within the bounds
-	last   ranges  // bounds of the last bounded field
-	prefix []byte  // common prefix of the keys: the fields with a single value
-	plain  bool    // the sort that the scan provides has no field that is bounded to a single value
+	selectivity     float64 // estimated fraction of all documents that a geospatial scan finds
+	gaps            float64 // estimated entries outside the ranges that a dense scan or a skip scan reads
+	exactPredicates int     // number of predicates that hold for every document within the bounds
+	last            ranges  // bounds of the last bounded field
+	prefix          []byte  // common prefix of the keys: the fields with a single value
+	plain           bool    // the sort that the scan provides has no field that is bounded to a single value
 
 	by []query.SortField // the fields of that sort
 }
@@ -53,10 +53,10 @@ type Plan struct {
 	IDs int
 	// Scans find the candidate documents. The plan fetches the union of their results, or the intersection if
 	// Intersect is set. A plan without Scans and without IDs is a collection scan.
-	Walks []Walk
-	Both  bool
+	Scans     []IndexScan
+	Intersect bool
 	// ExtraIDs are the IDs in those branches of an $or that have no index scan. Their documents are candidates too.
-	Named []string
+	ExtraIDs []string
 	// Ordered is set if the plan's only scan returns the documents in sort order. Reverse is set if it runs backward
 	// to do so.
 	Ordered, Reverse bool
@@ -73,18 +73,18 @@ type Plan struct {
 	Cost Cost
 	// MaxEntries is the number of entries beyond which a collection scan would have been cheaper. The executor
 	// abandons the plan there.
-	Most uint64
+	MaxEntries uint64
 	// HasStats is set if the cost was estimated from statistics, not from default selectivities.
-	Known bool
+	HasStats bool
 	// Rejected lists the plans that lost and the indexes that are unusable. It is set only with Query.Explain.
-	Others []Other
+	Rejected []RejectedPlan
 
 	class uint8  // of the estimated number of matches; see classOf
 	why   string // why the plan was rejected, if execution feedback is the reason
 }
 
 // RejectedPlan describes a plan that was not chosen, for explain output.
-type Other struct {
+type RejectedPlan struct {
 	Index string // the names of its indexes
 	How   string
 	Cost  float64 // microseconds; 0: the index cannot serve the query
@@ -92,7 +92,7 @@ type Other struct {
 }
 
 // Query is the input of the planner.
-type Question struct {
+type Query struct {
 	Filter *query.Filter
 	Sort   *query.Sort // nil: by ID
 	// First is the limit: the number of documents that are needed from the start of the order. 0 means all.
@@ -105,10 +105,10 @@ type Question struct {
 	Count bool
 	// FieldsOnly is set if the query needs only a document's ID and what Fields, Values or Group reads. It allows an
 	// index-only plan.
-	Bare   bool
-	Fields *query.Projection
-	Values *query.Values
-	Group  *query.Grouping
+	FieldsOnly bool
+	Fields     *query.Projection
+	Values     *query.Values
+	Group      *query.Grouping
 
 	Documents uint64 // number of documents that a collection scan would read
 	Prefix    bool   // Documents counts only the IDs with the request's prefix
@@ -116,8 +116,8 @@ type Question struct {
 	// Hint names the index to use regardless of cost. Empty means no hint.
 	Hint string
 	// RequireIndex excludes a collection scan. If no index can serve the query, the plan has no Scans.
-	Must    bool
-	Explain bool
+	RequireIndex bool
+	Explain      bool
 	// Narrow forbids dense scans, because a transaction depends on every key that it reads.
 	Narrow bool
 	// Restricted is set if an access policy may hide a matching document or its fields.
@@ -138,7 +138,7 @@ const (
 	// maxMerged limits the ranges that an ordered plan merges, as in MongoDB.
 	maxMerged = 200
 	// maxIntersected limits the scans of an index intersection.
-	maxBoth = 3
+	maxIntersected = 3
 )
 
 // planner chooses the plan of one query in one shard group.
@@ -163,61 +163,61 @@ const (
 //     follow from the query, the index's definition and its traits, never from an estimate.
 //   - Every index plan has a limit (Plan.MaxEntries) at which the executor may abandon it, which bounds the cost of
 //     an underestimate.
-type reckoning struct {
-	*Question
-	indexes []Index     // the indexes that plans may use
-	stats   []Index     // the indexes whose statistics apply, including some that plans may not use
-	all     []query.Ask // the filter's predicates, as a conjunction
-	scalars []string    // paths that the filter requires not to lead to an array
-	whole   bool        // the filter has no conditions besides all and scalars
-	docs    float64     // documents that a collection scan reads
-	match   float64     // estimated number of matches
-	class   uint8       // class of that number, independent of which indexes plans may use
-	known   bool        // some index has statistics
-	filter  float64     // cost of applying the filter to one document
+type planner struct {
+	*Query
+	indexes  []Index           // the indexes that plans may use
+	stats    []Index           // the indexes whose statistics apply, including some that plans may not use
+	all      []query.Predicate // the filter's predicates, as a conjunction
+	scalars  []string          // paths that the filter requires not to lead to an array
+	whole    bool              // the filter has no conditions besides all and scalars
+	docs     float64           // documents that a collection scan reads
+	match    float64           // estimated number of matches
+	class    uint8             // class of that number, independent of which indexes plans may use
+	hasStats bool              // some index has statistics
+	filter   float64           // cost of applying the filter to one document
 
-	scan   Plan
-	best   Plan
-	found  bool
-	others []Plan
+	scan  Plan
+	best  Plan
+	found bool
+	plans []Plan
 }
 
 // Choose returns the plan with the lowest estimated cost. The indexes must be sorted by name.
-func Choose(q Question, indexes []Index) Plan { return choose(q, indexes, nil) }
+func Choose(q Query, indexes []Index) Plan { return choose(q, indexes, nil) }
 
 // choose is Choose, restricted to the indexes with the numbers in some. nil means all.
-func choose(q Question, indexes []Index, some []uint32) Plan {
+func choose(q Query, indexes []Index, some []uint32) Plan {
 	if ids, ok := q.Filter.IDs(); ok {
 		n := float64(len(ids))
-		return Plan{IDs: max(1, len(ids)), Known: true, Cost: Cost{Docs: n, Found: n, Micros: n * (lookupCost + matchCost)}}
+		return Plan{IDs: max(1, len(ids)), HasStats: true, Cost: Cost{Docs: n, Found: n, Micros: n * (lookupCost + matchCost)}}
 	}
-	r := reckon(&q, indexes, some)
+	r := enumerate(&q, indexes, some)
 	p := r.best
-	p.Known, p.class = r.known || len(p.Walks) == 0, r.class
+	p.HasStats, p.class = r.hasStats || len(p.Scans) == 0, r.class
 	if q.Explain {
-		p.Others = r.lost()
+		p.Rejected = r.rejected()
 	}
 	return p
 }
 
 // Plans returns all candidate plans of a query, for tests that run each of them.
-func Plans(q Question, indexes []Index) []Plan {
+func Plans(q Query, indexes []Index) []Plan {
 	q.Explain = true
-	return reckon(&q, indexes, nil).others
+	return enumerate(&q, indexes, nil).plans
 }
 
 // enumerate builds the candidate plans and finds the cheapest. See planner for the steps.
-func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
-	r := &reckoning{Question: q, indexes: indexes, docs: float64(max(q.Documents, fewDocuments))}
+func enumerate(q *Query, indexes []Index, some []uint32) *planner {
+	r := &planner{Query: q, indexes: indexes, docs: float64(max(q.Documents, fewDocuments))}
 	if q.Prefix {
 		r.docs = float64(max(q.Documents, 1))
 	}
 	if q.Hint != "" {
 		r.indexes = slices.DeleteFunc(slices.Clone(indexes), func(x Index) bool { return x.Spec().Name != q.Hint })
 	}
-	var asked *query.Filter
-	asked, r.scalars = q.Filter.WithoutScalars()
-	ask, whole, same := asks(asked, r.indexes)
+	var filter *query.Filter
+	filter, r.scalars = q.Filter.WithoutScalars()
+	pred, whole, same := extractPredicate(filter, r.indexes)
 	r.indexes, r.stats = same, same
 	if slices.ContainsFunc(same, hasOtherOrder) {
 		r.stats = slices.DeleteFunc(slices.Clone(same), hasOtherOrder)
@@ -226,53 +226,53 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 		r.indexes = slices.DeleteFunc(slices.Clone(same), func(x Index) bool { return !slices.Contains(some, x.Number) })
 	}
 	r.filter = max(matchCost, float64(q.Filter.Tests())*testCost)
-	r.match = r.docs * r.fraction(&ask)
+	r.match = r.docs * r.selectivity(&pred)
 	r.class = classOf(r.match)
 	most := float64(maxList)
-	if !q.Must && q.Hint == "" { // every request to a shard group computes the ranges again
-		most = min(most, max(longList, r.price(&r.scan).Micros/rangeCost))
+	if !q.RequireIndex && q.Hint == "" { // every request to a shard group computes the ranges again
+		most = min(most, max(longList, r.estimateCost(&r.scan).Micros/rangeCost))
 	}
-	r.whole = !dropLongLists(&ask, int(most)) && whole
-	r.all = conjunction(nil, &ask)
-	walks := r.walks(nil, r.all)
-	if slices.ContainsFunc(walks, func(w Walk) bool { return w.Bound > 0 && w.Index.Stats == nil }) {
+	r.whole = !dropLongLists(&pred, int(most)) && whole
+	r.all = conjunction(nil, &pred)
+	scans := r.appendScans(nil, r.all)
+	if slices.ContainsFunc(scans, func(w IndexScan) bool { return w.Bound > 0 && w.Index.Stats == nil }) {
 		// A default selectivity does not justify a scan of the whole collection in insertion order.
-		walks = slices.DeleteFunc(walks, func(w Walk) bool { return w.Index.IsOrder() })
+		scans = slices.DeleteFunc(scans, func(w IndexScan) bool { return w.Index.IsOrder() })
 	}
-	for i := range walks {
-		r.match = min(r.match, max(walks[i].Rows, 1))
+	for i := range scans {
+		r.match = min(r.match, max(scans[i].Rows, 1))
 	}
-	r.scan.Cost = r.price(&r.scan)
-	for i := range walks {
-		r.single(&walks[i])
+	r.scan.Cost = r.estimateCost(&r.scan)
+	for i := range scans {
+		r.single(&scans[i])
 	}
 	for i := range r.all {
 		r.union(i)
 	}
-	r.intersection(walks)
-	for i := range walks {
-		r.inner(walks[i])
+	r.intersection(scans)
+	for i := range scans {
+		r.skipScan(scans[i])
 	}
 	// A count with a limit, whose bounds decide the filter, reads only as many entries as its limit. A collection
 	// scan stops early only if the matches are spread evenly.
 	isBounded := q.Count && q.First > 0 && r.best.Decided
-	if !q.Must && q.Hint == "" && !isBounded {
+	if !q.RequireIndex && q.Hint == "" && !isBounded {
 		r.consider(r.scan)
 	}
 	return r
 }
 
 // consider estimates the cost of a plan, and keeps the plan if it is the cheapest so far.
-func (r *reckoning) consider(p Plan) {
-	if len(p.Walks) > 0 {
-		p.Cost = r.price(&p)
-		p.Most = p.entriesWorth(r.scan.Cost.Micros)
+func (r *planner) consider(p Plan) {
+	if len(p.Scans) > 0 {
+		p.Cost = r.estimateCost(&p)
+		p.MaxEntries = p.abandonAfter(r.scan.Cost.Micros)
 	}
-	if r.First > 0 && r.Sort == nil && slices.ContainsFunc(p.Walks, Walk.isGuessed) {
-		p.Most = min(p.Most, 100+r.breakEven())
+	if r.First > 0 && r.Sort == nil && slices.ContainsFunc(p.Scans, IndexScan.isGuessed) {
+		p.MaxEntries = min(p.MaxEntries, 100+r.breakEven())
 	}
 	if r.Explain {
-		r.others = append(r.others, p)
+		r.plans = append(r.plans, p)
 	}
 	if !r.found || p.Cost.Micros < r.best.Cost.Micros {
 		r.best, r.found = p, true
@@ -281,24 +281,24 @@ func (r *reckoning) consider(p Plan) {
 
 // abandonAfter returns the number of entries after which the plan is abandoned for a collection scan with the given
 // cost.
-func (p *Plan) entriesWorth(scan float64) uint64 {
+func (p *Plan) abandonAfter(scan float64) uint64 {
 	each := p.Cost.Micros / max(p.Cost.Keys, 1)
 	return 100 + uint64(scan/max(each, entryCost))
 }
 
 // appendScans appends a scan for each index that has every document satisfying the predicates. A negation splits a
 // range, and the added seeks may cost more than they save, so a scan without the negations is appended too.
-func (r *reckoning) walks(out []Walk, all []query.Ask) []Walk {
+func (r *planner) appendScans(out []IndexScan, all []query.Predicate) []IndexScan {
 	for i := range r.indexes {
 		x := &r.indexes[i]
-		r.known = r.known || x.Stats != nil
-		w, ok := walk(x, all)
+		r.hasStats = r.hasStats || x.Stats != nil
+		w, ok := planScan(x, all)
 		if !ok {
 			continue
 		}
 		out = append(out, r.estimate(w, all))
 		if len(w.Keys) > 1 && slices.ContainsFunc(all, isNegation) {
-			if wider, ok := walk(x, slices.DeleteFunc(slices.Clone(all), isNegation)); ok && len(wider.Keys) < len(w.Keys) {
+			if wider, ok := planScan(x, slices.DeleteFunc(slices.Clone(all), isNegation)); ok && len(wider.Keys) < len(w.Keys) {
 				out = append(out, r.estimate(wider, all))
 			}
 		}
@@ -307,16 +307,16 @@ func (r *reckoning) walks(out []Walk, all []query.Ask) []Walk {
 }
 
 // single considers the plans that use one index scan.
-func (r *reckoning) single(w *Walk) {
-	p := Plan{Walks: []Walk{*w}, Exact: r.whole && w.Index.whole() && w.Index.Sorted() && r.told(w), counts: r.Count, Cover: r.cover(w.Index)}
+func (r *planner) single(w *IndexScan) {
+	p := Plan{Scans: []IndexScan{*w}, Exact: r.whole && w.Index.hasExactKeys() && w.Index.Sorted() && r.boundsAreExact(w), counts: r.Count, Cover: r.cover(w.Index)}
 	if p.Decided = p.Exact; r.decidesMultikey(w) {
 		p.Decided, p.Exact = true, len(w.Keys) == 1 && w.Keys[0].Whole || mutant.On(mutant.PlanCountsTwice)
 	}
-	if w.Narrows() || p.Cover != nil && !r.Must && !r.scansFewIDs() || r.Hint != "" {
+	if w.Narrows() || p.Cover != nil && !r.RequireIndex && !r.scansFewIDs() || r.Hint != "" {
 		r.consider(p)
 	}
 	if r.skipsElements(w) {
-		r.consider(Plan{Walks: []Walk{*w}, EachValue: true})
+		r.consider(Plan{Scans: []IndexScan{*w}, EachValue: true})
 	}
 	if r.InOrder {
 		r.ordered(p)
@@ -324,8 +324,8 @@ func (r *reckoning) single(w *Walk) {
 }
 
 // ordered considers a plan with one index in sort order, if the index has that order.
-func (r *reckoning) ordered(p Plan) {
-	w := p.Walks[0]
+func (r *planner) ordered(p Plan) {
+	w := p.Scans[0]
 	if narrower, ok := r.withinBranches(&w); ok {
 		w = narrower
 	}
@@ -335,24 +335,24 @@ func (r *reckoning) ordered(p Plan) {
 	}
 	if p.Ordered {
 		w.Dense, w.gaps = false, 0 // a scan in sort order seeks each range
-		p.Walks = []Walk{w}
+		p.Scans = []IndexScan{w}
 		r.consider(p)
 	}
 }
 
 // scansFewIDs reports whether a collection scan reads only a range of IDs, or stops at the limit of a sort by _id. A
 // full index scan can do neither.
-func (r *reckoning) scansFewIDs() bool {
+func (r *planner) scansFewIDs() bool {
 	isSorted, _ := SortsByID(r.Sort)
 	return r.IDRange || isSorted && r.InOrder
 }
 
 // fetchCost returns the cost of running the scan and fetching every document that it finds.
-func (w *Walk) takes() float64 {
+func (w *IndexScan) fetchCost() float64 {
 	return w.seeks()*searchCost + w.gaps*entryCost + w.Rows*(entryCost+lookupCost)
 }
 
-func (w *Walk) seeks() float64 {
+func (w *IndexScan) seeks() float64 {
 	switch {
 	case w.Dense:
 		return 1
@@ -364,33 +364,33 @@ func (w *Walk) seeks() float64 {
 
 // intersection considers a plan that intersects scans on different fields, which together find fewer documents than
 // each alone.
-func (r *reckoning) intersection(walks []Walk) {
-	walks = slices.DeleteFunc(slices.Clone(walks), func(w Walk) bool {
+func (r *planner) intersection(scans []IndexScan) {
+	scans = slices.DeleteFunc(slices.Clone(scans), func(w IndexScan) bool {
 		return w.Bound == 0 || w.Dense || w.Index.Stats == nil // only statistics can show that it pays
 	})
-	slices.SortStableFunc(walks, func(a, b Walk) int { return cmp.Compare(a.takes(), b.takes()) })
+	slices.SortStableFunc(scans, func(a, b IndexScan) int { return cmp.Compare(a.fetchCost(), b.fetchCost()) })
 	var p Plan
-	for _, w := range walks {
-		if len(p.Walks) == maxBoth {
+	for _, w := range scans {
+		if len(p.Scans) == maxIntersected {
 			break
 		}
-		if slices.ContainsFunc(p.Walks, func(o Walk) bool { return w.meets(&o) }) {
+		if slices.ContainsFunc(p.Scans, func(o IndexScan) bool { return w.overlaps(&o) }) {
 			continue
 		}
-		more := Plan{Both: true, Walks: append(slices.Clone(p.Walks), w)}
-		if len(more.Walks) > 2 && r.price(&more).Micros > r.price(&p).Micros {
+		more := Plan{Intersect: true, Scans: append(slices.Clone(p.Scans), w)}
+		if len(more.Scans) > 2 && r.estimateCost(&more).Micros > r.estimateCost(&p).Micros {
 			break
 		}
 		p = more
 	}
-	if len(p.Walks) > 1 {
+	if len(p.Scans) > 1 {
 		r.consider(p)
 	}
 }
 
 // overlaps reports whether two scans have bounds on the same field, or one is of a partial index whose filter has a
 // condition on a bounded field of the other. Their selectivities are then not independent.
-func (w *Walk) meets(o *Walk) bool {
+func (w *IndexScan) overlaps(o *IndexScan) bool {
 	if w.within(o) || o.within(w) {
 		return true
 	}
@@ -403,7 +403,7 @@ func (w *Walk) meets(o *Walk) bool {
 }
 
 // within reports whether the filter of w's partial index has a condition on a field that bounds o.
-func (w *Walk) within(o *Walk) bool {
+func (w *IndexScan) within(o *IndexScan) bool {
 	return slices.ContainsFunc(w.Index.Filter().Paths(), func(path string) bool {
 		i := o.Index.field(path)
 		return i >= 0 && i < o.Bound
@@ -411,8 +411,8 @@ func (w *Walk) within(o *Walk) bool {
 }
 
 // conjunction appends the conjuncts of a predicate to all, and flattens nested conjunctions.
-func conjunction(all []query.Ask, a *query.Ask) []query.Ask {
-	if a.Kind != query.AskAll {
+func conjunction(all []query.Predicate, a *query.Predicate) []query.Predicate {
+	if a.Kind != query.PredAnd {
 		return append(all, *a)
 	}
 	for i := range a.Of {

@@ -215,12 +215,12 @@ func (x *indexed) add(n int, body doc.Raw) {
 }
 
 // find returns the entries that an index scan reads.
-func (x *indexed) find(w *Walk) (found []entry) {
+func (x *indexed) find(w *IndexScan) (found []entry) {
 	for _, e := range x.entries {
 		if w.Inner != nil && !slices.ContainsFunc(w.Inner, func(r index.Range) bool { return r.Has(e.key[len(x.Prefix(e.key, 1)):]) }) {
 			continue
 		}
-		if slices.ContainsFunc(w.Keys, func(r index.Range) bool { return r.Has(e.key) }) || bytes.Equal(e.key, index.Any) {
+		if slices.ContainsFunc(w.Keys, func(r index.Range) bool { return r.Has(e.key) }) || bytes.Equal(e.key, index.OverflowKey) {
 			found = append(found, e)
 		}
 	}
@@ -228,7 +228,7 @@ func (x *indexed) find(w *Walk) (found []entry) {
 }
 
 func (x *indexed) learn() {
-	c := NewCounter(x.Index.Index)
+	c := NewStatsBuilder(x.Index.Index)
 	for _, e := range x.entries {
 		c.Add(e.key)
 	}
@@ -241,7 +241,7 @@ type trial struct {
 	name string
 	docs []doc.Raw
 	all  []indexed
-	q    Question
+	q    Query
 
 	stored int // how often an entry told what it stores
 }
@@ -251,7 +251,7 @@ func (c *trial) fail(p *Plan, format string, args ...any) {
 	for i, d := range c.docs {
 		lines = append(lines, fmt.Sprintf("%d %s", i, doc.Form2.AppendJSON(nil, d)))
 	}
-	for _, w := range p.Walks {
+	for _, w := range p.Scans {
 		lines = append(lines, fmt.Sprintf("by %s (traits %d): %+v", w.Index.Spec().Name, w.Index.Traits, w.Keys))
 	}
 	c.t.Fatalf("%s, by %s: %s\n%s", c.name, p, fmt.Sprintf(format, args...), strings.Join(lines, "\n"))
@@ -260,17 +260,17 @@ func (c *trial) fail(p *Plan, format string, args ...any) {
 // entries returns the entries that a plan finds. For an intersection, those are of the documents that all scans find.
 func (c *trial) entries(p *Plan) (got []entry) {
 	times := map[int]int{}
-	for i := range p.Walks {
+	for i := range p.Scans {
 		seen := map[int]bool{}
-		for _, e := range c.all[p.Walks[i].Index.Number].find(&p.Walks[i]) {
+		for _, e := range c.all[p.Scans[i].Index.Number].find(&p.Scans[i]) {
 			if got = append(got, e); !seen[e.doc] {
 				seen[e.doc] = true
 				times[e.doc]++
 			}
 		}
 	}
-	if p.Both {
-		got = slices.DeleteFunc(got, func(e entry) bool { return times[e.doc] < len(p.Walks) })
+	if p.Intersect {
+		got = slices.DeleteFunc(got, func(e entry) bool { return times[e.doc] < len(p.Scans) })
 	}
 	return got
 }
@@ -283,7 +283,7 @@ func (c *trial) check(p *Plan) (matches int) {
 		if err != nil {
 			c.t.Fatal(err)
 		}
-		if ok && !slices.ContainsFunc(got, func(e entry) bool { return e.doc == d }) && !slices.Contains(p.Named, metaOf(d).ID) {
+		if ok && !slices.ContainsFunc(got, func(e entry) bool { return e.doc == d }) && !slices.Contains(p.ExtraIDs, metaOf(d).ID) {
 			c.fail(p, "document %d matches and is not found", d)
 		}
 		if !ok && p.Decided && slices.ContainsFunc(got, func(e entry) bool { return e.doc == d }) {
@@ -302,7 +302,7 @@ func (c *trial) check(p *Plan) (matches int) {
 		}
 		last := map[string][]byte{} // by the fields that a merge sets aside
 		for _, e := range got {
-			key, input := c.sortKey(p, e.doc), string(p.Walks[0].Index.Prefix(e.key, p.Walks[0].Merged))
+			key, input := c.sortKey(p, e.doc), string(p.Scans[0].Index.Prefix(e.key, p.Scans[0].Merged))
 			if bytes.Compare(key, last[input]) < 0 {
 				c.fail(p, "an ordered plan has document %d behind others", e.doc)
 			}
@@ -318,9 +318,9 @@ func (c *trial) check(p *Plan) (matches int) {
 		}
 	}
 	if filter := p.CoverFilter(c.q.Filter); filter != nil && p.Ordered {
-		alone := trial{t: c.t, name: c.name, docs: c.docs, q: Question{Filter: c.q.Filter}}
+		alone := trial{t: c.t, name: c.name, docs: c.docs, q: Query{Filter: c.q.Filter}}
 		for _, e := range got {
-			alone.cover(&Plan{Walks: p.Walks, Cover: filter}, e)
+			alone.cover(&Plan{Scans: p.Scans, Cover: filter}, e)
 		}
 	}
 	return matches
@@ -383,8 +383,8 @@ func (c *trial) cover(p *Plan, e entry) {
 }
 
 // question adds random wishes to a filter.
-func (r some) question(t *testing.T, filter *query.Filter, opts query.Options) Question {
-	q := Question{Filter: filter, InOrder: r.IntN(2) == 0, Bare: r.IntN(2) == 0, First: uint64(r.IntN(20)), Documents: uint64(r.IntN(100_000)), Explain: true}
+func (r some) question(t *testing.T, filter *query.Filter, opts query.Options) Query {
+	q := Query{Filter: filter, InOrder: r.IntN(2) == 0, FieldsOnly: r.IntN(2) == 0, First: uint64(r.IntN(20)), Documents: uint64(r.IntN(100_000)), Explain: true}
 	var err error
 	if r.IntN(2) == 0 {
 		if q.Sort, err = query.ParseSort(raw(t, fmt.Sprintf(`{%q:%s%s}`, r.of("a", "a", "c", "a.b"), r.of("1", "-1"), r.of("", "", `,"b":1`, `,"b":-1`, `,"_id":1`))), opts); err != nil {
@@ -463,21 +463,21 @@ func TestPlansFindWhatMatches(t *testing.T) {
 			continue // no index is asked
 		}
 		c.q, c.name = r.question(t, filter, opts), fmt.Sprintf("seed %d, query %d, %s", *seed, n, text)
-		all := reckon(&c.q, given, nil).others
+		all := enumerate(&c.q, given, nil).plans
 		for i := range all {
 			p := &all[i]
-			if p.Walks == nil {
+			if p.Scans == nil {
 				continue
 			}
 			used++
 			found += c.check(p)
-			if p.Decided && p.Walks[0].Bound > 0 && p.Walks[0].Index.Traits&index.Many != 0 {
+			if p.Decided && p.Scans[0].Bound > 0 && p.Scans[0].Index.Traits&index.Multikey != 0 {
 				multikey++
 			}
-			for of, is := range map[*int]bool{&exact: p.Exact, &ordered: p.Ordered, &unions: !p.Both && len(p.Walks) > 1, &both: p.Both, &covered: p.Cover != nil,
-				&negations: len(p.Walks[0].Keys) > 1 && p.Walks[0].Fixed == 0 && strings.Contains(text, `"$ne"`), &collated: p.Ordered && opts.Collation != nil,
-				&skips: p.Walks[0].Inner != nil, &otherOrders: p.Walks[0].Index.otherOrder && p.Walks[0].Bound > 0,
-				&partials: p.Walks[0].Index.Partial(), &elements: p.Walks[0].Bound > 1 && p.Walks[0].Index.field("a.c") == 1 && p.Walks[0].Index.Traits&index.Many != 0 && p.Walks[0].Index.PerElement()} {
+			for of, is := range map[*int]bool{&exact: p.Exact, &ordered: p.Ordered, &unions: !p.Intersect && len(p.Scans) > 1, &both: p.Intersect, &covered: p.Cover != nil,
+				&negations: len(p.Scans[0].Keys) > 1 && p.Scans[0].Fixed == 0 && strings.Contains(text, `"$ne"`), &collated: p.Ordered && opts.Collation != nil,
+				&skips: p.Scans[0].Inner != nil, &otherOrders: p.Scans[0].Index.otherOrder && p.Scans[0].Bound > 0,
+				&partials: p.Scans[0].Index.Partial(), &elements: p.Scans[0].Bound > 1 && p.Scans[0].Index.field("a.c") == 1 && p.Scans[0].Index.Traits&index.Multikey != 0 && p.Scans[0].Index.PerElement()} {
 				if is {
 					*of++
 				}
@@ -522,7 +522,7 @@ func TestLongOr(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := trial{t: t, name: fmt.Sprintf("seed %d, query %d, %s", *seed, n, text), q: Question{Filter: filter, Must: true}}
+		c := trial{t: t, name: fmt.Sprintf("seed %d, query %d, %s", *seed, n, text), q: Query{Filter: filter, RequireIndex: true}}
 		for d := range 12 {
 			c.docs = append(c.docs, raw(t, r.document(0)))
 			want := slices.ContainsFunc(branches, func(f *query.Filter) bool { ok, _ := f.Match(c.docs[d], metaOf(d)); return ok })
@@ -542,7 +542,7 @@ func TestLongOr(t *testing.T) {
 			}
 			given = append(given, c.all[i].Index)
 		}
-		if p := Choose(c.q, given); len(p.Walks) > 0 {
+		if p := Choose(c.q, given); len(p.Scans) > 0 {
 			unions++
 			c.check(&p)
 		}
@@ -564,8 +564,8 @@ func TestNothingIsNotAnything(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := Choose(Question{Filter: filter}, []Index{{Number: 1, Index: x}})
-		if len(p.Walks) != 1 || len(p.Walks[0].Keys) != 0 {
+		p := Choose(Query{Filter: filter}, []Index{{Number: 1, Index: x}})
+		if len(p.Scans) != 1 || len(p.Scans[0].Keys) != 0 {
 			t.Errorf("%s: %+v", text, p)
 		}
 	}
@@ -592,8 +592,8 @@ func TestLongLists(t *testing.T) {
 		t.Fatal(err)
 	}
 	testutil.CostsAtMost(t, 20, parsing, "planning", func() {
-		p := Choose(Question{Filter: filter, Must: true}, []Index{{Number: 1, Index: x}})
-		if len(p.Walks) != 1 || len(p.Walks[0].Keys) != 10 {
+		p := Choose(Query{Filter: filter, RequireIndex: true}, []Index{{Number: 1, Index: x}})
+		if len(p.Scans) != 1 || len(p.Scans[0].Keys) != 10 {
 			t.Error(&p)
 		}
 	})
@@ -610,7 +610,7 @@ func TestListsByIndex(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p := Choose(Question{Filter: filter, Documents: 1_000_000}, users.known(t)); len(p.Walks) != 1 || len(p.Walks[0].Keys) != len(values) {
+	if p := Choose(Query{Filter: filter, Documents: 1_000_000}, users.known(t)); len(p.Scans) != 1 || len(p.Scans[0].Keys) != len(values) {
 		t.Errorf("%d values of a million: %s", len(values), &p)
 	}
 }
@@ -632,7 +632,7 @@ func TestPartialFilterMatchesAsAQuery(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", text, err)
 		}
-		if ask, _ := filter.Ask(); !implied(&Index{Index: x}, conjunction(nil, &ask)) {
+		if ask, _ := filter.Predicate(); !implied(&Index{Index: x}, conjunction(nil, &ask)) {
 			t.Fatalf("seed %d: %s does not imply itself", *seed, text)
 		}
 		var k index.Keys
@@ -664,8 +664,8 @@ func TestOutdatedCollation(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.q, c.name = Question{Filter: filter, Must: true}, text
-			if p := Choose(c.q, []Index{c.all[0].Index}); (len(p.Walks) > 0) != served || served && c.check(&p) == 0 {
+			c.q, c.name = Query{Filter: filter, RequireIndex: true}, text
+			if p := Choose(c.q, []Index{c.all[0].Index}); (len(p.Scans) > 0) != served || served && c.check(&p) == 0 {
 				t.Errorf("%s with %s: %s", text, collation, &p)
 			}
 		}
@@ -684,11 +684,11 @@ func TestOtherCollationFindsEqualStrings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.q = Question{Filter: filter, Explain: true}
-	plans := reckon(&c.q, []Index{c.all[0].Index}, nil).others
+	c.q = Query{Filter: filter, Explain: true}
+	plans := enumerate(&c.q, []Index{c.all[0].Index}, nil).plans
 	for i := range plans {
-		if plans[i].Walks != nil {
-			t.Errorf("a document matches and is not found by %+v", plans[i].Walks[0])
+		if plans[i].Scans != nil {
+			t.Errorf("a document matches and is not found by %+v", plans[i].Scans[0])
 		}
 	}
 }

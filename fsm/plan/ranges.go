@@ -13,22 +13,22 @@ import (
 // ranges are the bounds of one field: sorted, disjoint key ranges.
 type ranges []index.Range
 
-var compared = map[query.AskKind]index.Op{
-	query.AskEqual: index.Equal, query.AskLess: index.Less, query.AskLessOrEqual: index.LessOrEqual,
-	query.AskGreater: index.Greater, query.AskGreaterOrEqual: index.GreaterOrEqual, query.AskIn: index.Equal,
+var compared = map[query.PredicateKind]index.Op{
+	query.PredEqual: index.Equal, query.PredLess: index.Less, query.PredLessOrEqual: index.LessOrEqual,
+	query.PredGreater: index.Greater, query.PredGreaterOrEqual: index.GreaterOrEqual, query.PredIn: index.Equal,
 }
 
 // rangesOf returns the bounds of a predicate. ok is false if key ranges cannot express it. exact is set if all values
 // in the ranges satisfy it.
-func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
+func rangesOf(a *query.Predicate) (all ranges, exact, ok bool) {
 	switch a.Kind {
-	case query.AskExists:
+	case query.PredExists:
 		return ranges{index.All}, false, true
-	case query.AskNothing, query.AskAll, query.AskAny:
+	case query.PredNone, query.PredAnd, query.PredOr:
 		return nil, false, false
-	case query.AskNot:
+	case query.PredNot:
 		return rangesOutside(&a.Of[0])
-	case query.AskType:
+	case query.PredType:
 		for _, v := range a.In {
 			name, _ := v.Str()
 			r, ok := index.OfType(name)
@@ -37,8 +37,8 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 			}
 			all = append(all, r)
 		}
-		return all.tidy(), false, true
-	case query.AskPrefix:
+		return all.normalize(), false, true
+	case query.PredPrefix:
 		key := doc.AppendOrderedKey(nil, a.In[0])
 		key = key[:len(key)-2] // without the string's terminator
 		regexes := doc.AppendOrderedKey(nil, doc.AppendRegex(nil, "", ""))[:1]
@@ -55,26 +55,26 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 			all = append(all, r)
 		}
 	}
-	return all.tidy(), exact, true
+	return all.normalize(), exact, true
 }
 
 // rangesOfArray is rangesOf for the equality of a path with an array. A matching document has the key of the first
 // element or, if the array is itself an element, the array's key. ok is false for other predicates.
-func rangesOfArray(a *query.Ask) (all ranges, ok bool) {
-	if a.Kind != query.AskEqual || a.In[0].Kind() != doc.KindArray || slices.ContainsFunc(strings.Split(a.Path, "."), isPosition) {
+func rangesOfArray(a *query.Predicate) (all ranges, ok bool) {
+	if a.Kind != query.PredEqual || a.In[0].Kind() != doc.KindArray || slices.ContainsFunc(strings.Split(a.Path, "."), isPosition) {
 		return nil, false
 	}
-	first, ok := index.Nothing, true // the key of an empty array
+	first, ok := index.Nullish, true // the key of an empty array
 	if element, found := doc.Element(a.In[0], 0); found {
 		first, ok = index.Compared(index.Equal, element)
 	}
-	return ranges{first, index.PointOf(doc.AppendOrderedKey(nil, a.In[0]))}.tidy(), ok
+	return ranges{first, index.PointOf(doc.AppendOrderedKey(nil, a.In[0]))}.normalize(), ok
 }
 
 // rangesOutside is rangesOf for the negation of a predicate.
-func rangesOutside(a *query.Ask) (all ranges, exact, ok bool) {
-	if a.Kind == query.AskExists {
-		return ranges{index.Nothing}, false, true
+func rangesOutside(a *query.Predicate) (all ranges, exact, ok bool) {
+	if a.Kind == query.PredExists {
+		return ranges{index.Nullish}, false, true
 	}
 	inside, _, ok := rangesOf(a)
 	if !ok {
@@ -82,7 +82,7 @@ func rangesOutside(a *query.Ask) (all ranges, exact, ok bool) {
 	}
 	rest := index.All
 	for _, r := range inside {
-		if bytes.Equal(r.From, index.Nothing.From) {
+		if bytes.Equal(r.From, index.Nullish.From) {
 			r = index.Null // undefined and an empty array do not equal null
 		}
 		if gap := (index.Range{From: rest.From, To: r.From}); !gap.Empty() {
@@ -93,11 +93,11 @@ func rangesOutside(a *query.Ask) (all ranges, exact, ok bool) {
 	return append(all, rest), true, true
 }
 
-func isNegation(a query.Ask) bool { return a.Kind == query.AskNot }
+func isNegation(a query.Predicate) bool { return a.Kind == query.PredNot }
 
 // excludesNull reports whether a predicate is like {$ne: null}.
-func excludesNull(a *query.Ask) bool {
-	return a.Kind == query.AskNot && slices.ContainsFunc(a.Of[0].In, doc.Raw.IsNull)
+func excludesNull(a *query.Predicate) bool {
+	return a.Kind == query.PredNot && slices.ContainsFunc(a.Of[0].In, doc.Raw.IsNull)
 }
 
 // nested reports whether a path can lead through an array. In {a: [1]}, a.b has no value and is
@@ -105,11 +105,11 @@ func excludesNull(a *query.Ask) bool {
 func nested(path string) bool { return strings.Contains(path, ".") }
 
 // demandsField reports whether a predicate holds only for documents that have its field.
-func demandsField(a *query.Ask) bool {
+func demandsField(a *query.Predicate) bool {
 	switch a.Kind {
-	case query.AskExists, query.AskType, query.AskPrefix:
+	case query.PredExists, query.PredType, query.PredPrefix:
 		return true
-	case query.AskNot:
+	case query.PredNot:
 		return excludesNull(a) && !nested(a.Path)
 	}
 	return a.Path != "" && !slices.ContainsFunc(a.In, func(v doc.Raw) bool {
@@ -119,19 +119,19 @@ func demandsField(a *query.Ask) bool {
 }
 
 // dropLongLists removes the lists with more than limit values.
-func dropLongLists(a *query.Ask, most int) (dropped bool) {
-	if len(a.In) > most {
-		*a = query.Ask{}
+func dropLongLists(a *query.Predicate, limit int) (dropped bool) {
+	if len(a.In) > limit {
+		*a = query.Predicate{}
 		return true
 	}
 	for i := range a.Of {
-		dropped = dropLongLists(&a.Of[i], most) || dropped
+		dropped = dropLongLists(&a.Of[i], limit) || dropped
 	}
 	return dropped
 }
 
 // normalize sorts the ranges and merges those that overlap.
-func (all ranges) tidy() ranges {
+func (all ranges) normalize() ranges {
 	slices.SortFunc(all, func(a, b index.Range) int { return bytes.Compare(a.From, b.From) })
 	out := all[:0]
 	for _, r := range all {
@@ -147,10 +147,10 @@ func (all ranges) tidy() ranges {
 }
 
 // intersect returns the intersection of two lists. The result is never nil, which would mean no bounds.
-func (all ranges) both(o ranges) ranges {
+func (all ranges) intersect(o ranges) ranges {
 	out := ranges{}
 	for len(all) > 0 && len(o) > 0 {
-		if r := index.Both(all[0], o[0]); !r.Empty() {
+		if r := index.Intersect(all[0], o[0]); !r.Empty() {
 			out = append(out, r)
 		}
 		if bytes.Compare(all[0].To, o[0].To) <= 0 { // no other range overlaps the one that ends first
@@ -170,12 +170,12 @@ func (all ranges) and(o ranges) ranges {
 	case o == nil:
 		return all
 	}
-	return all.both(o)
+	return all.intersect(o)
 }
 
 // inside reports whether all keys lie in another list.
 func (all ranges) inside(o ranges) bool {
-	return slices.EqualFunc(all, all.both(o), func(a, b index.Range) bool { return a.Within(&b) })
+	return slices.EqualFunc(all, all.intersect(o), func(a, b index.Range) bool { return a.Within(&b) })
 }
 
 func (all ranges) within(o *index.Range) bool {

@@ -26,9 +26,10 @@ func (x *Index) Prefix(key []byte, fields int) []byte {
 
 // skipScan considers a skip scan in place of a scan without bounds, if the filter bounds the index's second field. It
 // does not apply with RequireIndex, because whether such a query is rejected must not depend on statistics.
-func (r *reckoning) inner(w Walk) {
+func (r *planner) skipScan(w IndexScan) {
 	x := w.Index
-	if w.Bound > 0 || r.Must || x.Stats == nil || len(x.Spec().Fields) < 2 || !x.Sorted() || !x.whole() || x.IsOrder() {
+	if w.Bound > 0 || r.RequireIndex || x.Stats == nil || len(x.Spec().Fields) < 2 || !x.Sorted() ||
+		!x.hasExactKeys() || x.IsOrder() {
 		return
 	}
 	some, _ := x.bounded(x.collatable(r.all), 1)
@@ -39,19 +40,19 @@ func (r *reckoning) inner(w Walk) {
 	for _, keys := range some {
 		w.Inner = append(w.Inner, x.AppendRange(nil, 1, keys))
 	}
-	w.Inner = ranges(w.Inner).tidy()
-	w.Rows = x.Stats.entries * min(1, innerMargin*x.Stats.share(1, some))
+	w.Inner = ranges(w.Inner).normalize()
+	w.Rows = x.Stats.entries * min(1, innerMargin*x.Stats.selectivity(1, some))
 	w.gaps = max(x.Stats.distinct[0], 1)
-	r.consider(Plan{Walks: []Walk{w}, Cover: r.cover(x)})
+	r.consider(Plan{Scans: []IndexScan{w}, Cover: r.cover(x)})
 }
 
 // skipsElements reports whether the query wants all distinct values of the first field of a multikey index.
-func (r *reckoning) skipsElements(w *Walk) bool {
+func (r *planner) skipsElements(w *IndexScan) bool {
 	x := w.Index
-	if r.Values == nil || r.Restricted || r.Must || r.Prefix || !r.Filter.All() {
+	if r.Values == nil || r.Restricted || r.RequireIndex || r.Prefix || !r.Filter.All() {
 		return false
 	}
-	if x.Stats == nil || x.Traits != index.Many || x.Unordered() {
+	if x.Stats == nil || x.Traits != index.Multikey || x.Unordered() {
 		return false
 	}
 	path, ok := r.Values.Path()
@@ -62,8 +63,8 @@ func (r *reckoning) skipsElements(w *Walk) bool {
 // ValuePrefix returns the length of the first field in a key of a plan with EachValue. It is 0 if documents with
 // that key can have different values, as a missing field and null do.
 func (p *Plan) ValuePrefix(key []byte) int {
-	x := p.Walks[0].Index
-	if nothing := x.AppendRange(nil, 0, index.Nothing); nothing.Has(key) {
+	x := p.Scans[0].Index
+	if nothing := x.AppendRange(nil, 0, index.Nullish); nothing.Has(key) {
 		return 0
 	}
 	return len(x.Prefix(key, 1))
@@ -71,7 +72,7 @@ func (p *Plan) ValuePrefix(key []byte) int {
 
 // sortFields returns the number of index fields up to and including the first field of the sort that the scan
 // provides.
-func (w *Walk) sortFields() int {
+func (w *IndexScan) sortFields() int {
 	if w.Index.IsOrder() || len(w.by) == 0 {
 		return 0
 	}
@@ -79,8 +80,8 @@ func (w *Walk) sortFields() int {
 }
 
 // sortValues estimates how many values an ordered plan finds in the sort's first field, if it needs one document of each.
-func (r *reckoning) sortValues(p *Plan) (values float64, ok bool) {
-	w := &p.Walks[0]
+func (r *planner) sortValues(p *Plan) (values float64, ok bool) {
+	w := &p.Scans[0]
 	if !r.FirstOfEach || !p.Ordered || w.Index.Stats == nil || w.sortFields() == 0 {
 		return 0, false
 	}
@@ -91,7 +92,7 @@ func (r *reckoning) sortValues(p *Plan) (values float64, ok bool) {
 // SortPrefix returns the part of an entry of an ordered plan that ends with the sort's first field. The fields before
 // that one have a single value.
 func (p *Plan) SortPrefix(entry []byte) []byte {
-	w := &p.Walks[0]
+	w := &p.Scans[0]
 	if w.sortFields() == 0 {
 		return entry
 	}
@@ -105,7 +106,7 @@ func (p *Plan) Beyond(keys []index.Range, prefix []byte) []index.Range {
 		rest = index.Range{From: index.All.From, To: slices.Clone(prefix)}
 	}
 	for len(keys) > 0 {
-		keys[0] = index.Both(keys[0], rest)
+		keys[0] = index.Intersect(keys[0], rest)
 		if !keys[0].Empty() {
 			break
 		}

@@ -38,7 +38,7 @@ func (s *Stats) Entries() uint64 { return uint64(s.entries) }
 func (s *Stats) Distinct(n int) uint64 { return uint64(s.distinct[n-1]) }
 
 // StatsBuilder computes Stats from the entries of an index.
-type Counter struct {
+type StatsBuilder struct {
 	index *index.Index
 	stats Stats
 	last  []byte
@@ -48,13 +48,13 @@ type Counter struct {
 }
 
 // NewStatsBuilder returns a builder that has seen no entries.
-func NewCounter(x *index.Index) *Counter {
+func NewStatsBuilder(x *index.Index) *StatsBuilder {
 	n := len(x.Spec().Fields)
-	return &Counter{index: x, every: 1, stats: Stats{distinct: make([]float64, n), usual: make([]float64, n)}}
+	return &StatsBuilder{index: x, every: 1, stats: Stats{distinct: make([]float64, n), usual: make([]float64, n)}}
 }
 
 // Add adds the key of the next entry. Keys must arrive in order.
-func (c *Counter) Add(key []byte) {
+func (c *StatsBuilder) Add(key []byte) {
 	s := &c.stats
 	if s.entries++; !bytes.Equal(key, c.last) {
 		same := 0
@@ -89,13 +89,13 @@ func (c *Counter) Add(key []byte) {
 	}
 }
 
-func (c *Counter) count(from int) {
+func (c *StatsBuilder) count(from int) {
 	for i := from; i < len(c.stats.distinct); i++ {
 		c.stats.distinct[i]++
 	}
 }
 
-func (c *Counter) sampled() sampled {
+func (c *StatsBuilder) sampled() sampled {
 	s := sampled{key: bytes.Clone(c.last)}
 	start := 0
 	for i, end := range c.ends {
@@ -126,7 +126,7 @@ func fieldEnds(ends []int, x *index.Index, key []byte) []int {
 }
 
 // Stats completes the statistics and returns them.
-func (c *Counter) Stats() *Stats {
+func (c *StatsBuilder) Stats() *Stats {
 	s := &c.stats
 	s.step = float64(c.every)
 	for i := range s.usual {
@@ -153,13 +153,13 @@ func (c *Counter) Stats() *Stats {
 }
 
 // rows estimates the number of entries within a scan's bounds.
-func (s *Stats) rows(w *Walk) (n float64) {
+func (s *Stats) rows(w *IndexScan) (n float64) {
 	usual := s.step
 	if w.Fixed > 0 {
 		usual = s.usual[w.Fixed-1]
 	}
 	if w.Bound > w.Fixed && w.Bound > 1 {
-		usual *= s.share(w.Bound-1, w.last) / float64(max(len(w.last), 1))
+		usual *= s.selectivity(w.Bound-1, w.last) / float64(max(len(w.last), 1))
 	}
 	for i := range w.Keys {
 		if hits := s.hits(&w.Keys[i]); hits > 1 {
@@ -191,10 +191,10 @@ func compareSampled(s sampled, key []byte) int { return bytes.Compare(s.key, key
 
 // predicateSelectivity is selectivity for a predicate. For a long list it searches the list for each sampled value,
 // because the list's ranges may never be needed.
-func (s *Stats) satisfying(field int, a *query.Ask) (share float64, ok bool) {
+func (s *Stats) predicateSelectivity(field int, a *query.Predicate) (share float64, ok bool) {
 	if len(a.In) <= maxKeys {
 		some, _, ok := rangesOf(a)
-		return s.share(field, some), ok
+		return s.selectivity(field, some), ok
 	}
 	var buf []byte
 	hits := 0.0
@@ -210,7 +210,7 @@ func (s *Stats) satisfying(field int, a *query.Ask) (share float64, ok bool) {
 }
 
 // selectivity estimates the fraction of all entries whose value of a field is in some ranges, from 0 to 1.
-func (s *Stats) share(field int, some ranges) float64 {
+func (s *Stats) selectivity(field int, some ranges) float64 {
 	if len(s.sample) == 0 || len(some) == 0 {
 		return 0
 	}
@@ -228,4 +228,4 @@ func (s *Stats) share(field int, some ranges) float64 {
 
 // nulls estimates the fraction of all entries in which a field is null or missing. A key does not distinguish the
 // two.
-func (s *Stats) nulls(field int) float64 { return s.share(field, ranges{index.Nothing}) }
+func (s *Stats) nulls(field int) float64 { return s.selectivity(field, ranges{index.Nullish}) }

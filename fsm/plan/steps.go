@@ -4,14 +4,14 @@ import "math"
 
 // Descriptions of steps, exported for code that renders plans in another format.
 const (
-	CountEntries = "count entries"
-	LookUpIDs    = "fetch documents by ID"
-	LookAtAll    = "collection scan"
-	LookUpAll    = "fetch documents"
-	LookUpSome   = "fetch documents not covered by the index"
-	FoundByEach  = "intersection of"
-	AndSort      = ", sort"       // suffix of a step that also sorts
-	IndexOnly    = ", index only" // suffix of the text of a covered plan
+	CountEntries   = "count entries"
+	FetchByID      = "fetch documents by ID"
+	CollectionScan = "collection scan"
+	FetchAll       = "fetch documents"
+	FetchUncovered = "fetch documents not covered by the index"
+	Intersection   = "intersection of"
+	AndSort        = ", sort"       // suffix of a step that also sorts
+	IndexOnly      = ", index only" // suffix of the text of a covered plan
 )
 
 // Step is a node of a plan tree. Its inputs follow it in the list, one level deeper.
@@ -22,16 +22,16 @@ type Step struct {
 }
 
 // ExecStats counts what the execution of a plan has read.
-type Ran struct {
-	Entries []uint64 // for each index scan
-	Named   uint64   // documents that the index scans found together
-	Told    uint64   // candidates that were served from their entries alone
-	Docs    uint64   // documents examined
-	Found   uint64   // documents that match
+type ExecStats struct {
+	Entries    []uint64 // for each index scan
+	Candidates uint64   // documents that the index scans found together
+	Covered    uint64   // candidates that were served from their entries alone
+	Docs       uint64   // documents examined
+	Found      uint64   // documents that match
 }
 
 // All returns the total number of entries read.
-func (r *Ran) All() (n uint64) {
+func (r *ExecStats) All() (n uint64) {
 	for _, e := range r.Entries {
 		n += e
 	}
@@ -39,7 +39,7 @@ func (r *Ran) All() (n uint64) {
 }
 
 // Steps returns the plan as a tree, with estimated and actual rows.
-func (p *Plan) Steps(r *Ran, sorted bool) (out []Step) {
+func (p *Plan) Steps(r *ExecStats, sorted bool) (out []Step) {
 	add := func(depth int, what, index string, expected float64, rows uint64) {
 		out = append(out, Step{depth, what, index, uint64(math.Ceil(expected)), rows})
 	}
@@ -53,29 +53,29 @@ func (p *Plan) Steps(r *Ran, sorted bool) (out []Step) {
 		add(0, what, "", p.Cost.Found, r.Found)
 		switch {
 		case p.IDs > 0:
-			add(1, LookUpIDs, "", p.Cost.Docs, r.Docs)
-		case len(p.Walks) == 0:
-			add(1, LookAtAll, "", p.Cost.Docs, r.Docs)
+			add(1, FetchByID, "", p.Cost.Docs, r.Docs)
+		case len(p.Scans) == 0:
+			add(1, CollectionScan, "", p.Cost.Docs, r.Docs)
 		case p.Cover != nil:
-			add(1, LookUpSome, "", p.Cost.Docs, r.Docs)
+			add(1, FetchUncovered, "", p.Cost.Docs, r.Docs)
 		default:
-			add(1, LookUpAll, "", p.Cost.Docs, r.Docs)
+			add(1, FetchAll, "", p.Cost.Docs, r.Docs)
 		}
 	}
 	depth := len(out)
-	if len(p.Walks) > 1 {
+	if len(p.Scans) > 1 {
 		what, expected := "union of", 0.0
-		for i := range p.Walks {
-			expected += p.Walks[i].Rows
+		for i := range p.Scans {
+			expected += p.Scans[i].Rows
 		}
-		if p.Both {
-			what, expected = FoundByEach, p.Cost.Docs
+		if p.Intersect {
+			what, expected = Intersection, p.Cost.Docs
 		}
-		add(depth, what, "", expected, r.Named)
+		add(depth, what, "", expected, r.Candidates)
 		depth++
 	}
-	for i := range p.Walks {
-		w := &p.Walks[i]
+	for i := range p.Scans {
+		w := &p.Scans[i]
 		expected, rows := w.Rows+w.gaps, uint64(0)
 		if p.Ordered {
 			expected = p.Cost.Keys

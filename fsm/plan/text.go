@@ -14,16 +14,16 @@ func (p *Plan) String() string {
 	switch {
 	case p.IDs > 0:
 		return "by ID"
-	case len(p.Walks) == 0 && p.Ordered:
-		return LookAtAll + ", in sort order"
-	case len(p.Walks) == 0:
-		return LookAtAll
+	case len(p.Scans) == 0 && p.Ordered:
+		return CollectionScan + ", in sort order"
+	case len(p.Scans) == 0:
+		return CollectionScan
 	}
-	parts := make([]string, len(p.Walks))
-	for i := range p.Walks {
-		parts[i] = p.Walks[i].String()
+	parts := make([]string, len(p.Scans))
+	for i := range p.Scans {
+		parts[i] = p.Scans[i].String()
 	}
-	if len(p.Named) > 0 {
+	if len(p.ExtraIDs) > 0 {
 		parts = append(parts, "by ID")
 	}
 	text := strings.Join(parts, p.joins())
@@ -42,19 +42,19 @@ func (p *Plan) String() string {
 }
 
 func (p *Plan) joins() string {
-	if p.Both {
+	if p.Intersect {
 		return " and "
 	}
 	return " or "
 }
 
 // String describes the scan's bounds.
-func (w *Walk) String() string {
+func (w *IndexScan) String() string {
 	var parts []string
 	for i, f := range w.Index.Spec().Fields[:w.Bound] {
 		what := " in a range"
 		switch {
-		case i < w.One:
+		case i < w.Single:
 			what = " = ?"
 		case i < w.Fixed:
 			what = " in a list"
@@ -83,31 +83,31 @@ func (w *Walk) String() string {
 
 // Names returns the names of the indexes that the plan scans. It is empty for a collection scan.
 func (p *Plan) Names() (names []string) {
-	for i := range p.Walks {
-		names = append(names, p.Walks[i].Index.Spec().Name)
+	for i := range p.Scans {
+		names = append(names, p.Scans[i].Index.Spec().Name)
 	}
 	return names
 }
 
 // rejected lists the plans that were not chosen and the indexes that no plan uses, each with the reason.
-func (r *reckoning) lost() (out []Other) {
+func (r *planner) rejected() (out []RejectedPlan) {
 	taken := false
-	for i := range r.others {
-		p := &r.others[i]
+	for i := range r.plans {
+		p := &r.plans[i]
 		if !taken && p.Cost == r.best.Cost && p.String() == r.best.String() {
 			taken = true
 			continue
 		}
 		why := cmp.Or(p.why, "costs "+times(p.Cost.Micros/max(r.best.Cost.Micros, 0.1)))
-		out = append(out, Other{strings.Join(p.Names(), ", "), p.String(), p.Cost.Micros, why})
+		out = append(out, RejectedPlan{strings.Join(p.Names(), ", "), p.String(), p.Cost.Micros, why})
 	}
-	slices.SortStableFunc(out, func(a, b Other) int { return cmp.Compare(a.Cost, b.Cost) })
+	slices.SortStableFunc(out, func(a, b RejectedPlan) int { return cmp.Compare(a.Cost, b.Cost) })
 	for i := range r.indexes {
 		x := &r.indexes[i]
-		if used := func(p Plan) bool { return slices.Contains(p.Names(), x.Spec().Name) }; slices.ContainsFunc(r.others, used) {
+		if used := func(p Plan) bool { return slices.Contains(p.Names(), x.Spec().Name) }; slices.ContainsFunc(r.plans, used) {
 			continue
 		}
-		out = append(out, Other{Index: x.Spec().Name, Why: x.useless(r.all)})
+		out = append(out, RejectedPlan{Index: x.Spec().Name, Why: x.unusableReason(r.all)})
 	}
 	return out
 }
@@ -123,7 +123,7 @@ func times(n float64) string {
 }
 
 // unusableReason explains why no plan uses an index.
-func (x *Index) useless(all []query.Ask) string {
+func (x *Index) unusableReason(all []query.Predicate) string {
 	switch {
 	case x.otherOrder:
 		return "has another collation"

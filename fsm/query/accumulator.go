@@ -13,7 +13,7 @@ import (
 // only and safe for concurrent use.
 type Accumulator struct {
 	op   *accumulation
-	at   *place
+	at   *queryPath
 	of   *expr // what it takes of each document
 	n    *expr // of $topN and the like: how many; computed from the group's _id
 	sort *Sort // of $top and the like
@@ -88,7 +88,7 @@ const (
 )
 
 // accumulator reads {"$sum": "$total"}, the value of the field name.
-func (p *parser) accumulator(at *place, name string, v doc.Raw) (*Accumulator, error) {
+func (p *parser) accumulator(at *queryPath, name string, v doc.Raw) (*Accumulator, error) {
 	switch {
 	case strings.Contains(name, "."):
 		return nil, at.bad(codeDottedOutput, "the name of a field cannot have a dot here")
@@ -112,7 +112,7 @@ func (p *parser) accumulator(at *place, name string, v doc.Raw) (*Accumulator, e
 }
 
 // accumulation reads an accumulator's argument.
-func (p *parser) accumulation(at *place, name string, v doc.Raw) (*Accumulator, error) {
+func (p *parser) accumulation(at *queryPath, name string, v doc.Raw) (*Accumulator, error) {
 	op := accumulations[name]
 	if op == nil {
 		return nil, at.unknown(codeUnknownGroup, name, "accumulator")
@@ -135,7 +135,7 @@ func parseCount(_ *parser, a *Accumulator, v doc.Raw) error {
 }
 
 // arguments reads the named arguments of an accumulator.
-func (a *Accumulator) arguments(v doc.Raw, notMap, unknown int32, known map[string]func(at *place, v doc.Raw) error) error {
+func (a *Accumulator) arguments(v doc.Raw, notMap, unknown int32, known map[string]func(at *queryPath, v doc.Raw) error) error {
 	if v.Kind() != doc.KindMap {
 		return a.at.bad(notMap, "%s takes a document of arguments, not %s", a.op.name, show(v))
 	}
@@ -151,8 +151,8 @@ func (a *Accumulator) arguments(v doc.Raw, notMap, unknown int32, known map[stri
 	return nil
 }
 
-func (p *parser) into(to **expr) func(at *place, v doc.Raw) error {
-	return func(at *place, v doc.Raw) (err error) {
+func (p *parser) into(to **expr) func(at *queryPath, v doc.Raw) error {
+	return func(at *queryPath, v doc.Raw) (err error) {
 		*to, err = p.expression(at, v, 3)
 		return err
 	}
@@ -160,7 +160,7 @@ func (p *parser) into(to **expr) func(at *place, v doc.Raw) error {
 
 // parseSome reads $firstN, $lastN, $minN and $maxN.
 func parseSome(p *parser, a *Accumulator, v doc.Raw) error {
-	if err := a.arguments(v, 5787801, 5787901, map[string]func(*place, doc.Raw) error{"n": p.into(&a.n), "input": p.into(&a.of)}); err != nil {
+	if err := a.arguments(v, 5787801, 5787901, map[string]func(*queryPath, doc.Raw) error{"n": p.into(&a.n), "input": p.into(&a.of)}); err != nil {
 		return err
 	}
 	switch {
@@ -174,9 +174,9 @@ func parseSome(p *parser, a *Accumulator, v doc.Raw) error {
 
 // parseTop reads $top, $bottom, $topN and $bottomN.
 func parseTop(p *parser, a *Accumulator, v doc.Raw) error {
-	known := map[string]func(*place, doc.Raw) error{
+	known := map[string]func(*queryPath, doc.Raw) error{
 		"output": p.into(&a.of),
-		"sortBy": func(at *place, v doc.Raw) (err error) {
+		"sortBy": func(at *queryPath, v doc.Raw) (err error) {
 			if v.Kind() != doc.KindMap {
 				return at.bad(10065, "sortBy is a document such as {\"age\": -1}, not %s", show(v))
 			}
@@ -290,7 +290,7 @@ func ParseAccumulator(name string, v doc.Raw, opts Options) (*Accumulator, error
 	if err != nil {
 		return nil, err
 	}
-	return p.accumulation((*place)(nil).field(name), name, v)
+	return p.accumulation((*queryPath)(nil).field(name), name, v)
 }
 
 // IsAccumulator reports whether an accumulator has this name.

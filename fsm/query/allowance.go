@@ -55,7 +55,7 @@ func newAllowance(stored bool) *allowance {
 }
 
 // charge accounts for bytes that are about to be allocated.
-func (a *allowance) charge(at *place, bytes int) error {
+func (a *allowance) charge(at *queryPath, bytes int) error {
 	a.bytes += bytes
 	if a.bytes <= ownParsed+a.charged {
 		return nil

@@ -15,7 +15,7 @@ func newCollator(raw doc.Raw) (*collation.Order, error) {
 	if !errors.As(err, &bad) {
 		return order, err
 	}
-	at := (*place)(nil).field("collation")
+	at := (*queryPath)(nil).field("collation")
 	if bad.Option != "" {
 		at = at.field(bad.Option)
 	}

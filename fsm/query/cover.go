@@ -13,7 +13,7 @@ import (
 
 // equalityPreserving lists the tests that have the same result for all equal values, including null and a missing
 // value.
-var sameForEqual = map[op]bool{opEq: true, opLt: true, opLte: true, opGt: true, opGte: true, opIn: true, opRegex: true, opMod: true}
+var equalityPreserving = map[op]bool{opEq: true, opLt: true, opLte: true, opGt: true, opGte: true, opIn: true, opRegex: true, opMod: true}
 
 // Paths returns the fields that the filter reads, except _id. ok is false if index keys cannot evaluate the filter.
 func (f *Filter) Paths() (paths []string, ok bool) {
@@ -33,7 +33,7 @@ func (n *node) paths(all []string) ([]string, bool) {
 			}
 		}
 		return all, true
-	case !sameForEqual[n.op] && !n.testsForArray():
+	case !equalityPreserving[n.op] && !n.testsForArray():
 		return nil, false
 	case n.path.kept == keptID && len(n.path.names) == 1:
 		return all, true

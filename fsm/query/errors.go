@@ -64,16 +64,16 @@ const (
 )
 
 // queryPath is the parser's position in a query, for error messages. It is linked from the innermost name outward.
-type place struct {
-	up    *place
+type queryPath struct {
+	up    *queryPath
 	name  string
 	index int // of an array's element, if name is empty
 }
 
-func (p *place) field(name string) *place { return &place{up: p, name: name} }
-func (p *place) element(i int) *place     { return &place{up: p, index: i} }
+func (p *queryPath) field(name string) *queryPath { return &queryPath{up: p, name: name} }
+func (p *queryPath) element(i int) *queryPath     { return &queryPath{up: p, index: i} }
 
-func (p *place) String() string {
+func (p *queryPath) String() string {
 	if p == nil {
 		return ""
 	}
@@ -95,11 +95,11 @@ func (p *place) String() string {
 	return name
 }
 
-func (p *place) bad(mongo int32, format string, args ...any) *Error {
+func (p *queryPath) bad(mongo int32, format string, args ...any) *Error {
 	return &Error{Code: api.CodeBadQuery, Mongo: mongo, Path: p.String(), Text: fmt.Sprintf(format, args...)}
 }
 
-func (p *place) failed(mongo int32, format string, args ...any) *Error {
+func (p *queryPath) failed(mongo int32, format string, args ...any) *Error {
 	return &Error{Code: api.CodeQueryFailed, Mongo: mongo, Path: p.String(), Text: fmt.Sprintf(format, args...)}
 }
 
@@ -111,7 +111,7 @@ var withoutJavaScript = map[string]string{
 }
 
 // unknown is the error for an operator that does not exist here. what names its kind.
-func (p *place) unknown(code int32, name, what string) error {
+func (p *queryPath) unknown(code int32, name, what string) error {
 	if instead := withoutJavaScript[name]; instead != "" {
 		return p.bad(code, "%s is not supported, because server-side JavaScript is not (use %s)", name, instead)
 	}

@@ -49,7 +49,7 @@ type expr struct {
 	args  []*expr // nil in a call: an argument that was left out
 	op    *operator
 	extra any // what the operator's parse function prepared
-	at    *place
+	at    *queryPath
 }
 
 // operator is an operator of expressions. It has run, or lazy if it decides
@@ -58,7 +58,7 @@ type operator struct {
 	name     string
 	min, max int  // number of arguments, unless parse reads them; max -1: any
 	varies   bool // not always the same for the same arguments
-	parse    func(p *parser, at *place, v doc.Raw, depth int) (*expr, error)
+	parse    func(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error)
 	run      func(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error)
 	lazy     func(e *evaluator, x *expr) (doc.Raw, error)
 }
@@ -151,7 +151,7 @@ func constant(v doc.Raw) *expr { return &expr{shape: shapeValue, value: v} }
 
 func (x *expr) isConstant() bool { return x == nil || x.shape == shapeValue }
 
-func (p *parser) expression(at *place, v doc.Raw, depth int) (*expr, error) {
+func (p *parser) expression(at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	if err := p.enter(at, depth); err != nil {
 		return nil, err
 	}
@@ -191,7 +191,7 @@ func (p *parser) expression(at *place, v doc.Raw, depth int) (*expr, error) {
 	return constant(v), nil
 }
 
-func (p *parser) object(at *place, v doc.Raw, depth int) (*expr, error) {
+func (p *parser) object(at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	x := &expr{shape: shapeObject, at: at}
 	fixed := true
 	for it := v.Iter(); it.Next(); {
@@ -221,7 +221,7 @@ func (p *parser) object(at *place, v doc.Raw, depth int) (*expr, error) {
 
 // clusterTime returns $$CLUSTER_TIME, or a field below it: the last timestamp in the millisecond of $$NOW,
 // in the form in which the MongoDB port reports operation times.
-func (p *parser) clusterTime(at *place, deeper bool) (*expr, error) {
+func (p *parser) clusterTime(at *queryPath, deeper bool) (*expr, error) {
 	switch {
 	case p.Deterministic:
 		return nil, at.notLive("$$CLUSTER_TIME changes without a write (pass the time as a value)")
@@ -235,7 +235,7 @@ func (p *parser) clusterTime(at *place, deeper bool) (*expr, error) {
 }
 
 // reference reads "$field.path" or "$$variable.path".
-func (p *parser) reference(at *place, text string) (*expr, error) {
+func (p *parser) reference(at *queryPath, text string) (*expr, error) {
 	x := &expr{shape: shapeField, at: at}
 	if text == "$" {
 		return nil, at.bad(16872, "a $ alone is no field: write {$literal: \"$\"} for the text")
@@ -295,7 +295,7 @@ func (p *parser) reference(at *place, text string) (*expr, error) {
 }
 
 // below is a path into a value that is not a document's.
-func (p *parser) below(at *place, of *expr, text string) (*expr, error) {
+func (p *parser) below(at *queryPath, of *expr, text string) (*expr, error) {
 	path, err := p.fieldPath(at, text, false)
 	if err != nil {
 		return nil, err
@@ -308,7 +308,7 @@ var pathOperator = operator{name: "a path", run: func(e *evaluator, x *expr, arg
 }}
 
 // fieldPath reads the path of a field in an expression.
-func (p *parser) fieldPath(at *place, text string, top bool) (path, error) {
+func (p *parser) fieldPath(at *queryPath, text string, top bool) (path, error) {
 	if text == "" {
 		return path{}, at.bad(40352, "a path cannot be empty")
 	}
@@ -355,7 +355,7 @@ func (p *parser) variable(name string) (int, bool) {
 	return 0, false
 }
 
-func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, error) {
+func (p *parser) call(at *queryPath, name string, v doc.Raw, depth int) (*expr, error) {
 	op := operators[name]
 	if op == nil {
 		return nil, at.unknown(codeUnknownOperator, name, "operator of expressions")
@@ -419,7 +419,7 @@ func (p *parser) members(x *expr) map[string]struct{} {
 }
 
 // arguments reads an array of arguments, or a single one.
-func (p *parser) arguments(at *place, op *operator, v doc.Raw, depth int) (*expr, error) {
+func (p *parser) arguments(at *queryPath, op *operator, v doc.Raw, depth int) (*expr, error) {
 	x := &expr{shape: shapeCall}
 	if v.Kind() == doc.KindArray {
 		for it, i := v.Iter(), 0; it.Next(); i++ {
@@ -469,9 +469,9 @@ type parameters struct {
 }
 
 // named reads named arguments, in the order of the list; nil: left out.
-func (p *parser) named(at *place, v doc.Raw, depth int, want parameters) (*expr, error) {
+func (p *parser) named(at *queryPath, v doc.Raw, depth int, want parameters) (*expr, error) {
 	x := &expr{shape: shapeCall, args: make([]*expr, len(want.list))}
-	err := want.each(at, v, func(i int, here *place, arg doc.Raw) (err error) {
+	err := want.each(at, v, func(i int, here *queryPath, arg doc.Raw) (err error) {
 		x.args[i], err = p.expression(here, arg, depth+1)
 		return err
 	})
@@ -479,7 +479,7 @@ func (p *parser) named(at *place, v doc.Raw, depth int, want parameters) (*expr,
 }
 
 // each calls read with every argument and its index in the list, and then checks that none is missing.
-func (w parameters) each(at *place, v doc.Raw, read func(i int, here *place, arg doc.Raw) error) error {
+func (w parameters) each(at *queryPath, v doc.Raw, read func(i int, here *queryPath, arg doc.Raw) error) error {
 	if v.Kind() != doc.KindMap {
 		return at.bad(w.notMap, "%s takes a document of %s, not %s", at.name, w.names(), v.Kind().Phrase())
 	}

@@ -90,7 +90,7 @@ func ParseFilter(raw doc.Raw, opts Options) (*Filter, error) {
 		raw = doc.EmptyMap()
 	}
 	if raw.Kind() != doc.KindMap {
-		return nil, (*place)(nil).bad(codeBadValue, `a filter is a document such as {"age": {"$gt": 21}}, not %s`, raw.Kind().Phrase())
+		return nil, (*queryPath)(nil).bad(codeBadValue, `a filter is a document such as {"age": {"$gt": 21}}, not %s`, raw.Kind().Phrase())
 	}
 	p.wholeFilter = true
 	root, err := p.filter(nil, raw, 1)
@@ -157,7 +157,7 @@ func (n *node) ids() ([]doc.Raw, bool) {
 }
 
 // filter reads a document of conditions, which all must hold.
-func (p *parser) filter(at *place, raw doc.Raw, depth int) (*node, error) {
+func (p *parser) filter(at *queryPath, raw doc.Raw, depth int) (*node, error) {
 	if err := p.enter(at, depth); err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ func simplify(n *node) *node {
 
 // condition parses one field of a filter: an operator without a path, or a path and its conditions. It returns nil if
 // the field imposes no condition.
-func (p *parser) condition(at *place, name string, v doc.Raw, depth int) (*node, error) {
+func (p *parser) condition(at *queryPath, name string, v doc.Raw, depth int) (*node, error) {
 	if name == "" || name[0] != '$' {
 		return p.field(at, name, v, depth)
 	}
@@ -246,7 +246,7 @@ func (p *parser) condition(at *place, name string, v doc.Raw, depth int) (*node,
 	return nil, at.bad(codeBadValue, "%s is no operator at the top of a filter: expected a field, $and, $or, $nor, $expr, $jsonSchema or $comment", name)
 }
 
-func (p *parser) logical(at *place, name string, v doc.Raw, depth int) (*node, error) {
+func (p *parser) logical(at *queryPath, name string, v doc.Raw, depth int) (*node, error) {
 	n := &node{op: map[string]op{"$and": opAnd, "$or": opOr, "$nor": opNor}[name]}
 	if v.Kind() != doc.KindArray || v.Len() == 0 {
 		return nil, at.bad(codeBadValue, "%s wants an array of at least one filter, not %s", name, show(v))
@@ -272,7 +272,7 @@ func (p *parser) logical(at *place, name string, v doc.Raw, depth int) (*node, e
 }
 
 // field parses the conditions on a path.
-func (p *parser) field(at *place, name string, v doc.Raw, depth int) (*node, error) {
+func (p *parser) field(at *queryPath, name string, v doc.Raw, depth int) (*node, error) {
 	where, err := p.parsePath(at, name)
 	if err != nil {
 		return nil, err
@@ -284,7 +284,7 @@ func (p *parser) field(at *place, name string, v doc.Raw, depth int) (*node, err
 }
 
 // plain is a path with a value: equality, or a regular expression.
-func (p *parser) plain(at *place, where path, v doc.Raw) (*node, error) {
+func (p *parser) plain(at *queryPath, where path, v doc.Raw) (*node, error) {
 	if v.Kind() == doc.KindRegex {
 		return p.regex(at, where, v, nil)
 	}
@@ -314,7 +314,7 @@ func isOperators(v doc.Raw, loose bool) bool {
 }
 
 // tests reads a document of operators for a path, which all must hold.
-func (p *parser) tests(at *place, where path, v doc.Raw, depth int) (*node, error) {
+func (p *parser) tests(at *queryPath, where path, v doc.Raw, depth int) (*node, error) {
 	if err := p.enter(at, depth); err != nil {
 		return nil, err
 	}
@@ -349,7 +349,7 @@ var testOps = map[string]op{
 }
 
 // test reads one operator for a path; beside is the document it stands in.
-func (p *parser) test(at *place, where path, name string, v, beside doc.Raw, depth int) (*node, error) {
+func (p *parser) test(at *queryPath, where path, name string, v, beside doc.Raw, depth int) (*node, error) {
 	switch name {
 	case "$eq", "$gt", "$gte", "$lt", "$lte":
 		return p.comparison(at, where, testOps[name], name, v)
@@ -410,7 +410,7 @@ func negated(n *node, err error) (*node, error) {
 	return &node{op: opNot, kids: []*node{n}}, nil
 }
 
-func (p *parser) comparison(at *place, where path, op op, name string, v doc.Raw) (*node, error) {
+func (p *parser) comparison(at *queryPath, where path, op op, name string, v doc.Raw) (*node, error) {
 	switch kind := v.Kind(); {
 	case kind == doc.KindUndefined:
 		return nil, at.bad(codeBadValue, "nothing can be compared with undefined")
@@ -421,7 +421,7 @@ func (p *parser) comparison(at *place, where path, op op, name string, v doc.Raw
 	return withDates(&node{op: op, path: where, value: p.collated(v), class: classOf(v)}, v), nil
 }
 
-func (p *parser) size(at *place, where path, v doc.Raw) (*node, error) {
+func (p *parser) size(at *queryPath, where path, v doc.Raw) (*node, error) {
 	n, ok := wholeNumber(v)
 	if !ok || n < 0 {
 		return nil, at.bad(codeBadValue, "$size wants a whole number from 0, not %s", show(v))
@@ -429,7 +429,7 @@ func (p *parser) size(at *place, where path, v doc.Raw) (*node, error) {
 	return &node{op: opSize, path: where, rem: n}, nil
 }
 
-func (p *parser) mod(at *place, where path, v doc.Raw) (*node, error) {
+func (p *parser) mod(at *queryPath, where path, v doc.Raw) (*node, error) {
 	if v.Kind() != doc.KindArray || v.Len() != 2 {
 		return nil, at.bad(codeBadValue, "$mod wants an array of a divisor and a remainder, not %s", show(v))
 	}
@@ -450,7 +450,7 @@ func (p *parser) mod(at *place, where path, v doc.Raw) (*node, error) {
 	return n, nil
 }
 
-func (p *parser) all(at *place, where path, v doc.Raw, depth int) (*node, error) {
+func (p *parser) all(at *queryPath, where path, v doc.Raw, depth int) (*node, error) {
 	if v.Kind() != doc.KindArray {
 		return nil, at.bad(codeBadValue, "$all wants an array, not %s", v.Kind().Phrase())
 	}
@@ -496,7 +496,7 @@ func firstName(v doc.Raw) string {
 	return string(it.Key())
 }
 
-func (p *parser) elemMatch(at *place, where path, v doc.Raw, depth int) (*node, error) {
+func (p *parser) elemMatch(at *queryPath, where path, v doc.Raw, depth int) (*node, error) {
 	if v.Kind() != doc.KindMap {
 		return nil, at.bad(codeBadValue, "$elemMatch wants a document, not %s", v.Kind().Phrase())
 	}

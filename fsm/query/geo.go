@@ -23,7 +23,7 @@ type geoTest struct {
 }
 
 // region reads $geoWithin or $geoIntersects.
-func (p *parser) region(at *place, where path, name string, v, beside doc.Raw) (*node, error) {
+func (p *parser) region(at *queryPath, where path, name string, v, beside doc.Raw) (*node, error) {
 	if beside.Len() > 1 {
 		return nil, at.bad(codeBadValue, "%s must be the only operator of its field (combine conditions with $and)", name)
 	}
@@ -54,11 +54,11 @@ func (t *geoTest) holdsAt(m *matcher, v doc.Raw) bool {
 }
 
 // regionPredicate returns the predicate of a geospatial condition on a path.
-func (n *node) askRegion(path string, indexed bool) Ask {
+func (n *node) regionPredicate(path string, indexed bool) Predicate {
 	if !indexed || n.geo.region == nil {
-		return Ask{}
+		return Predicate{}
 	}
-	return Ask{Region: n.geo.region, RegionPath: path}
+	return Predicate{Region: n.geo.region, RegionPath: path}
 }
 
 // GeoNear is a search for the nearest documents. It is read only.
@@ -76,7 +76,7 @@ func isNear(name string) bool { return name == "$near" || name == "$nearSphere" 
 //
 //	{$near: {$geometry: point, $maxDistance: meters}}
 //	{$near: [x, y], $maxDistance: distance}
-func (p *parser) near(at *place, where path, operators doc.Raw) (*node, error) {
+func (p *parser) near(at *queryPath, where path, operators doc.Raw) (*node, error) {
 	name := firstName(operators)
 	v, _ := doc.Field(operators, name)
 	g := &GeoNear{Max: math.Inf(1), center: v}
@@ -125,7 +125,7 @@ func (p *parser) near(at *place, where path, operators doc.Raw) (*node, error) {
 }
 
 // readLimits reads $minDistance and $maxDistance. MongoDB has codes of their own for the legacy form.
-func (g *GeoNear) readLimits(at *place, limits doc.Raw, modern bool) error {
+func (g *GeoNear) readLimits(at *queryPath, limits doc.Raw, modern bool) error {
 	bad := func(legacy int32, format string, args ...any) error {
 		if modern {
 			legacy = codeBadValue
@@ -184,10 +184,10 @@ func (n *node) requiredNear() *GeoNear {
 // checkNear rejects a $near that does not decide the order of all results.
 func (p *parser) checkNear(root *node) error {
 	if p.nears > 0 && p.text != nil {
-		return (*place)(nil).bad(codeBadValue, "a filter cannot have both $text and $near (use $geoWithin)")
+		return (*queryPath)(nil).bad(codeBadValue, "a filter cannot have both $text and $near (use $geoWithin)")
 	}
 	if p.nears > 1 || p.nears == 1 && root.requiredNear() == nil {
-		return (*place)(nil).bad(codeBadValue, "a filter can have one $near or $nearSphere, and not inside $or, $nor, $not or $elemMatch")
+		return (*queryPath)(nil).bad(codeBadValue, "a filter can have one $near or $nearSphere, and not inside $or, $nor, $not or $elemMatch")
 	}
 	return nil
 }
@@ -200,7 +200,7 @@ func (f *Filter) RejectNear() error {
 	if f.Near() == nil {
 		return nil
 	}
-	return (*place)(nil).bad(codeNearNotAllowed, "$near and $nearSphere sort documents, and are not allowed here (use $geoWithin, or the stage $geoNear)")
+	return (*queryPath)(nil).bad(codeNearNotAllowed, "$near and $nearSphere sort documents, and are not allowed here (use $geoWithin, or the stage $geoNear)")
 }
 
 // Near returns the filter's $near in the form that ParseGeoNear reads, or nil.
@@ -221,7 +221,7 @@ func (f *Filter) Near() doc.Raw {
 
 // ParseGeoNear reads the options of $geoNear that select documents: near, key, spherical, minDistance and maxDistance.
 func ParseGeoNear(spec doc.Raw) (g *GeoNear, err error) {
-	var top *place
+	var top *queryPath
 	g = &GeoNear{Max: math.Inf(1)}
 	spherical := false
 	for it := spec.Iter(); it.Next(); {
@@ -255,7 +255,7 @@ func ParseGeoNear(spec doc.Raw) (g *GeoNear, err error) {
 
 // NotNegative reads an option of $geoNear that is a number.
 func NotNegative(name string, v doc.Raw) (float64, error) {
-	at := (*place)(nil).field(name)
+	at := (*queryPath)(nil).field(name)
 	n, ok := geo.Number(v)
 	if !ok {
 		return 0, at.bad(codeTypeMismatch, "expected a number, not %s", show(v))

@@ -33,7 +33,7 @@ func ParseGrouping(raw doc.Raw, opts Options) (*Grouping, error) {
 }
 
 func (p *parser) grouping(raw doc.Raw) (_ *Grouping, err error) {
-	var top *place
+	var top *queryPath
 	if raw.Kind() != doc.KindMap {
 		return nil, top.bad(15947, `a group is a document such as {"_id": "$country", "n": {"$count": {}}}, not %s`, show(raw))
 	}
@@ -65,7 +65,7 @@ func (p *parser) grouping(raw doc.Raw) (_ *Grouping, err error) {
 }
 
 // groupID parses the group key.
-func (p *parser) groupID(at *place, v doc.Raw) (*expr, error) {
+func (p *parser) groupID(at *queryPath, v doc.Raw) (*expr, error) {
 	if v.Kind() == doc.KindMap && v.Len() > 0 && firstName(v)[:min(1, len(firstName(v)))] != "$" {
 		for it := v.Iter(); it.Next(); {
 			if len(it.Key()) == 0 {
@@ -362,7 +362,7 @@ func PartialKey(partial doc.Raw) []byte {
 func (g *Groups) Merge(partial doc.Raw) error {
 	g.drain()
 	if partial.Kind() != doc.KindArray || partial.Len() != 2+len(g.by.fields) {
-		return (*place)(nil).failed(1, "a group of another node cannot be read")
+		return (*queryPath)(nil).failed(1, "a group of another node cannot be read")
 	}
 	parts := partial.Iter()
 	parts.Next()

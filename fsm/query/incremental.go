@@ -39,7 +39,7 @@ func ParseIncremental(raw doc.Raw, opts Options) (*Incremental, error) {
 	return &Incremental{by}, nil
 }
 
-func (p *place) notLive(text string) *Error {
+func (p *queryPath) notLive(text string) *Error {
 	return &Error{Code: api.CodeNotLive, Path: p.String(), Text: text}
 }
 

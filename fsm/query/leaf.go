@@ -13,7 +13,7 @@ type list struct {
 	hasNull  bool
 }
 
-func (p *parser) in(at *place, where path, name string, v doc.Raw) (*node, error) {
+func (p *parser) in(at *queryPath, where path, name string, v doc.Raw) (*node, error) {
 	if v.Kind() != doc.KindArray {
 		return nil, at.bad(codeBadValue, "%s wants an array, not %s", name, v.Kind().Phrase())
 	}
@@ -130,7 +130,7 @@ func typeBit(v doc.Raw) uint32 {
 
 const numberTypes = 1<<0 | 1<<15 | 1<<17 | 1<<18
 
-func (p *parser) types(at *place, v doc.Raw) (uint32, error) {
+func (p *parser) types(at *queryPath, v doc.Raw) (uint32, error) {
 	if v.Kind() != doc.KindArray {
 		return oneType(at, v)
 	}
@@ -148,7 +148,7 @@ func (p *parser) types(at *place, v doc.Raw) (uint32, error) {
 	return all, nil
 }
 
-func oneType(at *place, v doc.Raw) (uint32, error) {
+func oneType(at *queryPath, v doc.Raw) (uint32, error) {
 	if name, ok := v.Str(); ok {
 		if name == "number" {
 			return numberTypes, nil
@@ -178,7 +178,7 @@ type bitMask struct {
 	positions []int  // in ascending order, each once
 }
 
-func (p *parser) bits(at *place, where path, op op, name string, v doc.Raw) (*node, error) {
+func (p *parser) bits(at *queryPath, where path, op op, name string, v doc.Raw) (*node, error) {
 	mask := &bitMask{}
 	_, data, isBytes := v.Binary()
 	switch {

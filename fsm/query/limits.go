@@ -69,7 +69,7 @@ func (m *meter) borrow(n int) bool {
 func (m *meter) repay() { m.used, m.temp = m.used-m.temp, 0 }
 
 func (m *meter) admit() bool {
-	var top *place
+	var top *queryPath
 	switch {
 	case m.limit > 0:
 		if m.used > m.limit {
@@ -174,7 +174,8 @@ func (e *evaluator) push(a *arrayBuilder, v doc.Raw) bool {
 	}
 	if need := max(len(a.b), headBytes) + len(v); need > cap(a.b) {
 		if need > maxBuilt {
-			e.err = (*place)(nil).failed(codeMemory, "the expression makes an array of more than %d MiB", maxBuilt>>20)
+			e.err = (*queryPath)(nil).failed(codeMemory, "the expression makes an array of more than %d MiB",
+				maxBuilt>>20)
 			return false
 		}
 		grown := make([]byte, max(len(a.b), headBytes), min(2*need+64, maxBuilt))
@@ -191,8 +192,8 @@ func (a *arrayBuilder) array() doc.Raw {
 	if a.n == 0 {
 		return emptyArray
 	}
-	var room [headBytes]byte
-	head := doc.AppendArrayHead(room[:0], a.n)
+	var buf [headBytes]byte
+	head := doc.AppendArrayHead(buf[:0], a.n)
 	v := a.b[headBytes-len(head) : len(a.b) : len(a.b)]
 	copy(v, head)
 	return v

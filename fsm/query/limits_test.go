@@ -136,10 +136,10 @@ func TestUpdateIsCancelled(t *testing.T) {
 
 // An index can serve the equalities of a $expr, and a long $or is one list.
 func TestImpliedConditions(t *testing.T) {
-	var describe func(a Ask) string
-	describe = func(a Ask) string {
+	var describe func(a Predicate) string
+	describe = func(a Predicate) string {
 		text := ""
-		if a.Kind == AskIn {
+		if a.Kind == PredIn {
 			text = fmt.Sprintf("%s:%d ", a.Path, len(a.In))
 		}
 		for _, kid := range a.Of {
@@ -164,7 +164,7 @@ func TestImpliedConditions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ask, whole := f.Ask()
+		ask, whole := f.Predicate()
 		ids, _ := f.IDs()
 		if got := describe(ask); got != tc.want || len(ids) != tc.ids || whole != strings.HasPrefix(tc.filter, `{"$or"`) {
 			t.Errorf("%.100s asks %q and %d IDs, whole is %v", tc.filter, got, len(ids), whole)

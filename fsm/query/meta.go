@@ -107,7 +107,7 @@ func CheckMeta(part doc.Raw, available []string) error {
 	return nil
 }
 
-func noMeta(at *place, name string) error {
+func noMeta(at *queryPath, name string) error {
 	return at.bad(40218, "the query reads {$meta: %q}, but it has no search that provides this value", name)
 }
 
@@ -117,7 +117,7 @@ func init() {
 	}}})
 }
 
-func parseMeta(_ *parser, at *place, v doc.Raw, _ int) (*expr, error) {
+func parseMeta(_ *parser, at *queryPath, v doc.Raw, _ int) (*expr, error) {
 	name, ok := v.Str()
 	if !ok {
 		return nil, at.bad(17307, "$meta takes a string, not %s", v.Kind().Phrase())
@@ -129,7 +129,7 @@ func parseMeta(_ *parser, at *place, v doc.Raw, _ int) (*expr, error) {
 }
 
 // metaValue is the value of {$meta: name}. m is nil if there is no document.
-func (m *matcher) metaValue(at *place, name string) (doc.Raw, error) {
+func (m *matcher) metaValue(at *queryPath, name string) (doc.Raw, error) {
 	if m == nil || m.ranked == nil {
 		if name == "textScore" || name == "geoNearDistance" || name == "geoNearPoint" {
 			return nil, noMeta(at, name)
@@ -141,7 +141,7 @@ func (m *matcher) metaValue(at *place, name string) (doc.Raw, error) {
 }
 
 // parseMetaKey reads the key {$meta: name} of a sort. It puts the highest value first.
-func parseMetaKey(at *place, v doc.Raw) (sortKey, error) {
+func parseMetaKey(at *queryPath, v doc.Raw) (sortKey, error) {
 	arg, _ := doc.Field(v, "$meta")
 	name, ok := arg.Str()
 	if !ok || !slices.Contains(sortableMeta, name) {

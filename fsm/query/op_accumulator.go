@@ -93,7 +93,7 @@ func opStdDev(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return e.float(math.Sqrt(squares / n)), nil
 }
 
-func parsePercentile(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parsePercentile(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	want := parameters{notMap: 7429703, unknown: 40415, list: []parameter{{"input", 40414}, {"method", 40414}, {"p", 40414}}}
 	if at.name == "$median" {
 		want.list = want.list[:2]

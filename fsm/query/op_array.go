@@ -371,10 +371,10 @@ func (l *fieldList) make(e *evaluator) doc.Raw {
 	return w.close(0)
 }
 
-func parseSortArray(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseSortArray(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	want := parameters{notMap: 2942500, unknown: 2942501, list: []parameter{{"input", 2942502}, {"sortBy", 2942503}}}
 	x := &expr{shape: shapeCall, args: make([]*expr, 1)}
-	err := want.each(at, v, func(_ int, here *place, arg doc.Raw) (err error) {
+	err := want.each(at, v, func(_ int, here *queryPath, arg doc.Raw) (err error) {
 		if here.name == "input" {
 			x.args[0], err = p.expression(here, arg, depth+1)
 		} else {
@@ -386,7 +386,7 @@ func parseSortArray(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 }
 
 // sortBy reads 1, -1 or a sort of documents.
-func sortBy(at *place, v doc.Raw) (any, error) {
+func sortBy(at *queryPath, v doc.Raw) (any, error) {
 	if v.Kind() == doc.KindMap {
 		if v.Len() == 0 {
 			return nil, at.bad(2942505, "sortBy needs at least one field")
@@ -454,7 +454,7 @@ func (e *evaluator) sorted(by *Sort, values []doc.Raw) []doc.Raw {
 	return values
 }
 
-func parseZip(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseZip(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	x, err := p.named(at, v, depth, parameters{notMap: 34460, unknown: 34464, list: []parameter{{"inputs", 34465}, {"defaults", 0}, {"useLongestLength", 0}}})
 	if err != nil {
 		return nil, err
@@ -501,7 +501,7 @@ func opZip(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		return nil, x.at.failed(codeMemory, "$zip would make %d values, at most %d are allowed", most*len(inputs), maxRange)
 	}
 	var rows arrayBuilder
-	var room []byte
+	var buf []byte
 	row := make([]doc.Raw, len(inputs))
 	for range most {
 		for j := range inputs {
@@ -514,14 +514,14 @@ func opZip(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 				row[j] = null
 			}
 		}
-		if room = appendArray(room[:0], row); !e.push(&rows, room) {
+		if buf = appendArray(buf[:0], row); !e.push(&rows, buf) {
 			return nil, e.err
 		}
 	}
 	return rows.array(), nil
 }
 
-func parseN(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseN(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: 5787801, unknown: 5787901, list: []parameter{{"n", 5787906}, {"input", 5787907}}})
 }
 

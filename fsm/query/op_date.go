@@ -121,7 +121,7 @@ func parseZone(name string) *time.Location {
 
 // datePart is an operator that takes a date, or a date and a time zone.
 func datePart(name string, part func(time.Time) int) operator {
-	return operator{name: name, parse: func(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+	return operator{name: name, parse: func(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 		if v.Kind() == doc.KindMap && !strings.HasPrefix(firstName(v), "$") {
 			return p.named(at, v, depth, parameters{unknown: 40535, list: []parameter{{"date", 40539}, {"timezone", 0}}})
 		}
@@ -168,7 +168,7 @@ func opMongoTime(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return e.long(int64(t.Counter)), nil
 }
 
-func parseDateToString(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseDateToString(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: 18629, unknown: 18534, list: []parameter{{"date", 18628}, {"format", 0}, {"timezone", 0}, {"onNull", 0}}})
 }
 
@@ -226,7 +226,7 @@ func opDateToString(e *evaluator, x *expr) (doc.Raw, error) {
 	return e.string(text), err
 }
 
-func parseDateFromString(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseDateFromString(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: 40540, unknown: 40541, list: []parameter{{"dateString", 40542}, {"format", 0}, {"timezone", 0}, {"onError", 0}, {"onNull", 0}}})
 }
 
@@ -267,7 +267,7 @@ func opDateFromString(e *evaluator, x *expr) (doc.Raw, error) {
 	return e.date(t.UnixMilli()), nil
 }
 
-func parseDateToParts(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseDateToParts(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: 40524, unknown: 40520, list: []parameter{{"date", 40522}, {"timezone", 0}, {"iso8601", 0}}})
 }
 
@@ -315,7 +315,7 @@ var dateFields = []parameter{
 // Positions in dateFields.
 const atMillisecond, atYear, atISOYear, atTimezone = 3, 4, 7, 10
 
-func parseDateFromParts(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseDateFromParts(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	x, err := p.named(at, v, depth, parameters{notMap: 40519, unknown: 40518, list: dateFields})
 	if err != nil {
 		return nil, err
@@ -383,7 +383,7 @@ func unitOf(x *expr, v doc.Raw) (string, error) {
 	return "", x.at.failed(codeFailedToParse, "%q is no unit: expected %s", clip(name), strings.Join(units, ", "))
 }
 
-func parseDateAdd(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseDateAdd(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: 5166400, unknown: 5166401, list: []parameter{{"startDate", 5166402}, {"unit", 5166402}, {"amount", 5166402}, {"timezone", 0}}})
 }
 
@@ -465,7 +465,7 @@ func addMonths(t time.Time, n int) time.Time {
 	return time.Date(first.Year(), first.Month(), min(t.Day(), last), t.Hour(), t.Minute(), t.Second(), t.Nanosecond(), t.Location())
 }
 
-func parseDateDiff(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseDateDiff(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: 5166301, unknown: 5166302, list: []parameter{{"startDate", 5166303}, {"endDate", 5166304}, {"unit", 5166305}, {"timezone", 0}, {"startOfWeek", 0}}})
 }
 
@@ -548,7 +548,7 @@ func opDateDiff(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return e.long(unitNumber(to.In(loc), unit, start) - unitNumber(from.In(loc), unit, start)), nil
 }
 
-func parseDateTrunc(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseDateTrunc(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: 5439007, unknown: 5439008, list: []parameter{{"date", 5439009}, {"unit", 5439010}, {"binSize", 0}, {"timezone", 0}, {"startOfWeek", 0}}})
 }
 

@@ -25,7 +25,7 @@ var hashedTypes = map[doc.Kind]int32{
 }
 
 // parseHashed reads the argument. An array is one value here.
-func parseHashed(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseHashed(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	arg, err := p.expression(at, v, depth+1)
 	return &expr{shape: shapeCall, args: []*expr{arg}}, err
 }

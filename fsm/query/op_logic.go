@@ -21,9 +21,15 @@ func init() {
 		{name: "$cond", parse: parseCond, lazy: opCond},
 		{name: "$ifNull", parse: parseIfNull, lazy: opIfNull},
 		{name: "$switch", parse: parseSwitch, lazy: opSwitch},
-		{name: "$literal", parse: func(_ *parser, _ *place, v doc.Raw, _ int) (*expr, error) { return constant(v), nil }},
-		{name: "$const", parse: func(_ *parser, _ *place, v doc.Raw, _ int) (*expr, error) { return constant(v), nil }},
-		{name: "$expr", parse: func(p *parser, at *place, v doc.Raw, depth int) (*expr, error) { return p.expression(at, v, depth+1) }},
+		{name: "$literal", parse: func(_ *parser, _ *queryPath, v doc.Raw, _ int) (*expr, error) {
+			return constant(v), nil
+		}},
+		{name: "$const", parse: func(_ *parser, _ *queryPath, v doc.Raw, _ int) (*expr, error) {
+			return constant(v), nil
+		}},
+		{name: "$expr", parse: func(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
+			return p.expression(at, v, depth+1)
+		}},
 	})
 }
 
@@ -51,7 +57,7 @@ func compared(name string, holds func(int) bool) operator {
 	}}
 }
 
-func parseUntil(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseUntil(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	p.late++
 	defer func() { p.late-- }()
 	x, err := p.arguments(at, &operator{max: -1}, v, depth)
@@ -82,7 +88,7 @@ func (e *evaluator) until(x *expr, stop bool) (doc.Raw, error) {
 
 var condParameters = parameters{notMap: 16020, unknown: 17083, list: []parameter{{"if", 17080}, {"then", 17081}, {"else", 17082}}}
 
-func parseCond(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseCond(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	if v.Kind() == doc.KindMap {
 		return p.named(at, v, depth, condParameters)
 	}
@@ -100,7 +106,7 @@ func opCond(e *evaluator, x *expr) (doc.Raw, error) {
 	return e.run(x.args[2])
 }
 
-func parseIfNull(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseIfNull(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	x, err := p.arguments(at, &operator{name: "$ifNull", max: -1}, v, depth)
 	if err == nil && len(x.args) < 2 {
 		return nil, at.bad(1257300, "$ifNull takes at least 2 arguments, %d were given", len(x.args))
@@ -118,7 +124,7 @@ func opIfNull(e *evaluator, x *expr) (v doc.Raw, err error) {
 }
 
 // parseSwitch makes a list of conditions and results, and the default last.
-func parseSwitch(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseSwitch(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	if v.Kind() != doc.KindMap {
 		return nil, at.bad(40060, "$switch takes a document of branches and default, not %s", v.Kind().Phrase())
 	}

@@ -66,7 +66,7 @@ func opObjectToArray(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return out.array(), nil
 }
 
-func parseGetField(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseGetField(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	current := func() (*expr, error) { return p.reference(at, "$$CURRENT") }
 	isArguments := false
 	if v.Kind() == doc.KindMap {
@@ -92,7 +92,7 @@ func parseGetField(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 }
 
 // checkFieldName rejects a constant that is not a string.
-func checkFieldName(at *place, x *expr, code int32) error {
+func checkFieldName(at *queryPath, x *expr, code int32) error {
 	if x.shape == shapeValue && x.value.Kind() != doc.KindString {
 		return at.bad(code, "the name of a field is a string, not %s", phrase(x.value))
 	}
@@ -114,7 +114,7 @@ func opGetField(_ *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return v, nil
 }
 
-func parseSetField(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseSetField(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	want := parameters{notMap: 4161100, unknown: 4161101, list: []parameter{{"field", 4161102}, {"value", 4161103}, {"input", 4161109}}}
 	if at.name == "$unsetField" {
 		want.list = []parameter{{"field", 4161102}, {"input", 4161109}}
@@ -237,7 +237,7 @@ func opSetDifference(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return out.array(), nil
 }
 
-func parseSetEquals(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseSetEquals(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	x, err := p.arguments(at, &operator{name: "$setEquals", max: -1}, v, depth)
 	if err == nil && len(x.args) < 2 {
 		return nil, at.bad(17045, "$setEquals takes at least 2 arguments, %d were given", len(x.args))

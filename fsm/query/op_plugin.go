@@ -75,7 +75,7 @@ func init() {
 }
 
 // parsePlugin reads {name: "PLUGIN.FUNCTION", args: [EXPRESSION, …]}.
-func parsePlugin(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parsePlugin(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	if p.Functions == nil {
 		return nil, at.bad(codeUnknownOperator, noPlugins)
 	}

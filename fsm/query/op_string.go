@@ -363,16 +363,16 @@ func opSplit(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		return nil, x.at.failed(40087, "the separator cannot be empty")
 	}
 	var parts arrayBuilder
-	var room []byte
+	var buf []byte
 	for part := range strings.SplitSeq(text, by) {
-		if room = doc.AppendString(room[:0], part); !e.push(&parts, room) {
+		if buf = doc.AppendString(buf[:0], part); !e.push(&parts, buf) {
 			return nil, e.err
 		}
 	}
 	return parts.array(), nil
 }
 
-func parseTrim(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseTrim(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: 50696, unknown: 50694, list: []parameter{{"input", 50695}, {"chars", 0}}})
 }
 
@@ -403,7 +403,7 @@ func opTrim(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return e.string(text), nil
 }
 
-func parseReplace(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseReplace(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: 51751, unknown: 51750, list: []parameter{{"input", 51749}, {"find", 51748}, {"replacement", 51747}}})
 }
 
@@ -428,7 +428,7 @@ func opReplace(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return e.string(strings.Replace(text[0], text[1], text[2], n)), nil
 }
 
-func parseRegexCall(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseRegexCall(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	x, err := p.named(at, v, depth, parameters{notMap: 51103, unknown: 31024, list: []parameter{{"input", 31022}, {"regex", 31023}, {"options", 0}}})
 	if err != nil {
 		return nil, err
@@ -450,7 +450,7 @@ func parseRegexCall(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 
 // callPattern compiles the pattern of a call. A nil pattern means that the operator returns its result for a null
 // input.
-func callPattern(at *place, regex, options doc.Raw, a *allowance) (*pattern, error) {
+func callPattern(at *queryPath, regex, options doc.Raw, a *allowance) (*pattern, error) {
 	text, ok := regex.Str()
 	var own doc.Regex
 	switch {

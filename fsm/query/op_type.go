@@ -28,7 +28,7 @@ func init() {
 	})
 }
 
-func parseRand(_ *parser, at *place, v doc.Raw, _ int) (*expr, error) {
+func parseRand(_ *parser, at *queryPath, v doc.Raw, _ int) (*expr, error) {
 	if kind := v.Kind(); kind != doc.KindMap && kind != doc.KindArray {
 		return nil, at.bad(10065, "$rand takes an empty document, not %s", v.Kind().Phrase())
 	}
@@ -48,7 +48,7 @@ type conversion struct {
 
 // converter is an operator for one type, such as $toInt.
 func converter(name, to string) operator {
-	return operator{name: name, parse: func(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+	return operator{name: name, parse: func(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 		x, err := p.arguments(at, &operator{name: name, max: -1}, v, depth)
 		if err == nil && len(x.args) != 1 {
 			return nil, at.bad(50723, "%s takes 1 argument, %d were given", name, len(x.args))
@@ -68,7 +68,7 @@ func converter(name, to string) operator {
 	}}
 }
 
-func parseConvert(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseConvert(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.named(at, v, depth, parameters{notMap: codeFailedToParse, unknown: codeFailedToParse, list: []parameter{
 		{"input", codeFailedToParse}, {"to", codeFailedToParse}, {"onError", 0}, {"onNull", 0}, {"format", 0}, {"byteOrder", 0}, {"base", 0},
 	}})

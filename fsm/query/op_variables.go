@@ -8,7 +8,9 @@ import (
 )
 
 // bind reads an operator's argument body, which can see more variables. They get the next free slots, from x.slot on.
-func (p *parser) bind(x *expr, namesAt *place, names []string, at *place, body doc.Raw, depth int) (*expr, error) {
+func (p *parser) bind(
+	x *expr, namesAt *queryPath, names []string, at *queryPath, body doc.Raw, depth int,
+) (*expr, error) {
 	for _, name := range names {
 		if err := checkVariable(namesAt, name); err != nil {
 			return nil, err
@@ -21,7 +23,7 @@ func (p *parser) bind(x *expr, namesAt *place, names []string, at *place, body d
 	return arg, err
 }
 
-func checkVariable(at *place, name string) error {
+func checkVariable(at *queryPath, name string) error {
 	if name == "CURRENT" {
 		return nil
 	}
@@ -46,9 +48,9 @@ func (e *evaluator) set(slot int, v doc.Raw) {
 	e.vars[slot] = v
 }
 
-func parseLet(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseLet(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	want := parameters{notMap: 16874, unknown: 16875, list: []parameter{{"vars", 16876}, {"in", 16877}}}
-	if err := want.each(at, v, func(int, *place, doc.Raw) error { return nil }); err != nil {
+	if err := want.each(at, v, func(int, *queryPath, doc.Raw) error { return nil }); err != nil {
 		return nil, err
 	}
 	vars, _ := doc.Field(v, "vars")
@@ -92,7 +94,7 @@ func opLet(e *evaluator, x *expr) (doc.Raw, error) {
 }
 
 // parseEach reads an operator that binds an element of input to a variable.
-func (p *parser) parseEach(at *place, v doc.Raw, depth int, want parameters, body string) (_ *expr, err error) {
+func (p *parser) parseEach(at *queryPath, v doc.Raw, depth int, want parameters, body string) (_ *expr, err error) {
 	if v.Kind() != doc.KindMap {
 		return nil, at.bad(want.notMap, "%s takes a document of %s, not %s", at.name, want.names(), v.Kind().Phrase())
 	}
@@ -139,11 +141,11 @@ func (p *parser) parseEach(at *place, v doc.Raw, depth int, want parameters, bod
 	return x, err
 }
 
-func parseMap(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseMap(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.parseEach(at, v, depth, parameters{notMap: 16878, unknown: 16879, list: []parameter{{"input", 16880}, {"in", 16882}, {"as", 0}, {"arrayIndexAs", 0}}}, "in")
 }
 
-func parseFilterArray(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseFilterArray(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	return p.parseEach(at, v, depth, parameters{notMap: 28646, unknown: 28647, list: []parameter{{"input", 28648}, {"cond", 28650}, {"limit", 0}, {"as", 0}, {"arrayIndexAs", 0}}}, "cond")
 }
 
@@ -211,11 +213,11 @@ func opFilter(e *evaluator, x *expr) (doc.Raw, error) {
 	return out.array(), nil
 }
 
-func parseReduce(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
+func parseReduce(p *parser, at *queryPath, v doc.Raw, depth int) (*expr, error) {
 	list := []parameter{{"input", 40077}, {"initialValue", 40078}, {"in", 40079}}
 	want := parameters{notMap: 40075, unknown: 40076, list: list}
 	x := &expr{shape: shapeCall, args: make([]*expr, 3)}
-	err := want.each(at, v, func(i int, here *place, arg doc.Raw) (err error) {
+	err := want.each(at, v, func(i int, here *queryPath, arg doc.Raw) (err error) {
 		if here.name != "in" {
 			x.args[i], err = p.expression(here, arg, depth+1)
 		}

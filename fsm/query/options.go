@@ -87,7 +87,7 @@ func (p *parser) collated(v doc.Raw) doc.Raw {
 }
 
 // enter counts a part of the query at a depth.
-func (p *parser) enter(at *place, depth int) error {
+func (p *parser) enter(at *queryPath, depth int) error {
 	if p.nodes++; p.nodes > maxNodes {
 		return at.bad(codeBadValue, "the query has more than %d operators and fields", maxNodes)
 	}
@@ -101,7 +101,7 @@ func (p *parser) enter(at *place, depth int) error {
 func fromJSON(text []byte) (doc.Raw, error) {
 	raw, err := doc.FromExtendedJSON(text, false)
 	if err != nil {
-		return nil, (*place)(nil).bad(codeFailedToParse, "%v", err)
+		return nil, (*queryPath)(nil).bad(codeFailedToParse, "%v", err)
 	}
 	return raw, nil
 }

@@ -27,7 +27,7 @@ const (
 
 // parsePath takes a path apart. ownNames: the first name is one of the whole
 // document, not of an element of an array.
-func (p *parser) parsePath(at *place, text string) (path, error) {
+func (p *parser) parsePath(at *queryPath, text string) (path, error) {
 	n := strings.Count(text, ".") + 1
 	if n > maxParts {
 		return path{}, at.bad(codeOverflow, "a path has at most %d names, this one has %d", maxParts, n)

@@ -66,7 +66,7 @@ func (p *Projection) Excludes() bool { return p.exclude }
 // value is an expression, numbers and bools too, and takes its place in the document.
 func ParseSet(raw doc.Raw, opts Options) (*Projection, error) { return parseSet(nil, raw, opts) }
 
-func parseSet(top *place, raw doc.Raw, opts Options) (*Projection, error) {
+func parseSet(top *queryPath, raw doc.Raw, opts Options) (*Projection, error) {
 	if raw.Kind() != doc.KindMap {
 		return nil, top.bad(40272, `$set wants a document of fields, not %s`, raw.Kind().Phrase())
 	}
@@ -85,7 +85,7 @@ func parseSet(top *place, raw doc.Raw, opts Options) (*Projection, error) {
 }
 
 // set reads fields that lie in a map; before is the path to it, and a dot.
-func (b *projectionParser) set(at *place, before string, fields doc.Raw, depth int) error {
+func (b *projectionParser) set(at *queryPath, before string, fields doc.Raw, depth int) error {
 	for it := fields.Iter(); it.Next(); {
 		name, v := string(it.Key()), it.Value()
 		here := at.field(name)
@@ -116,7 +116,7 @@ func (b *projectionParser) set(at *place, before string, fields doc.Raw, depth i
 	return nil
 }
 
-func parseProjection(top *place, raw doc.Raw, opts Options, stage bool) (*Projection, error) {
+func parseProjection(top *queryPath, raw doc.Raw, opts Options, stage bool) (*Projection, error) {
 	if raw == nil {
 		raw = doc.EmptyMap()
 	}
@@ -184,7 +184,7 @@ type projectionParser struct {
 }
 
 // field reads one field; name is the whole path.
-func (b *projectionParser) field(at *place, name string, v doc.Raw, depth int) error {
+func (b *projectionParser) field(at *queryPath, name string, v doc.Raw, depth int) error {
 	if err := b.enter(at, depth); err != nil {
 		return err
 	}
@@ -264,7 +264,7 @@ func (b *projectionParser) field(at *place, name string, v doc.Raw, depth int) e
 }
 
 // plain includes or excludes a field.
-func (b *projectionParser) plain(at *place, where path, treat treatment) error {
+func (b *projectionParser) plain(at *queryPath, where path, treat treatment) error {
 	if len(where.names) == 1 && where.kept == keptID {
 		b.id = treat
 		return b.add(at, where, &shown{treat: treat})
@@ -281,7 +281,7 @@ func (b *projectionParser) plain(at *place, where path, treat treatment) error {
 }
 
 // add puts a field into the tree.
-func (b *projectionParser) add(at *place, where path, leaf *shown) error {
+func (b *projectionParser) add(at *queryPath, where path, leaf *shown) error {
 	s := b.out.root
 	names := strings.Split(where.text, ".") // as they are shown
 	last := len(names) - 1
@@ -316,7 +316,7 @@ func (b *projectionParser) conflict(code int32) int32 {
 }
 
 // positional reads "a.$": 1.
-func (b *projectionParser) positional(at *place, name string, v doc.Raw) error {
+func (b *projectionParser) positional(at *queryPath, name string, v doc.Raw) error {
 	if name == "$" {
 		return at.bad(16410, "a $ alone is no field")
 	}
@@ -346,7 +346,7 @@ func (b *projectionParser) positional(at *place, name string, v doc.Raw) error {
 	return b.add(at, where, &shown{treat: treatPosition})
 }
 
-func (b *projectionParser) elemMatch(at *place, where path, v doc.Raw, depth int) error {
+func (b *projectionParser) elemMatch(at *queryPath, where path, v doc.Raw, depth int) error {
 	at = at.field("$elemMatch")
 	if v.Kind() != doc.KindMap {
 		return at.bad(31274, "$elemMatch wants a document, not %s", v.Kind().Phrase())
@@ -370,7 +370,7 @@ func (b *projectionParser) elemMatch(at *place, where path, v doc.Raw, depth int
 
 // sliceOf reads the operand of a find's $slice: how many, or from where and how
 // many. ok is false if it is that of expressions.
-func sliceOf(at *place, v doc.Raw) (skip, most int64, ok bool, err error) {
+func sliceOf(at *queryPath, v doc.Raw) (skip, most int64, ok bool, err error) {
 	at = at.field("$slice")
 	if isNumber(v) {
 		n, ok := clamped(v)

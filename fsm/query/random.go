@@ -7,7 +7,7 @@ import (
 )
 
 // sampleRate reads a condition that each document satisfies with a probability.
-func (p *parser) sampleRate(at *place, v doc.Raw, depth int) (*node, error) {
+func (p *parser) sampleRate(at *queryPath, v doc.Raw, depth int) (*node, error) {
 	rate, ok := numberOf(v)
 	switch {
 	case p.inner > 0:

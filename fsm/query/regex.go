@@ -46,7 +46,7 @@ const (
 	codeRegexCompile = 51091
 )
 
-func newPattern(at *place, text, options string, a *allowance) (*pattern, error) {
+func newPattern(at *queryPath, text, options string, a *allowance) (*pattern, error) {
 	if len(text) > maxPattern {
 		return nil, at.bad(codeRegexCompile, "a regular expression has at most %d bytes, this one has %d", maxPattern, len(text))
 	}
@@ -215,7 +215,7 @@ func (re *pattern) findSlow(m *meter, text string, from int) ([]int, error) {
 	at, err := exact.Find(text, from, matchSteps+matchStepsPerByte*len(text))
 	if err != nil {
 		const message = "the regular expression %s needs too many tries for a text that it met: make it simpler, as by repeating what cannot match in two ways"
-		return nil, (*place)(nil).failed(codeRegexCompile, message, strconv.Quote(clip(re.text)))
+		return nil, (*queryPath)(nil).failed(codeRegexCompile, message, strconv.Quote(clip(re.text)))
 	}
 	if at == nil {
 		return nil, nil
@@ -254,7 +254,7 @@ func (re *pattern) matchesValue(m *matcher, v doc.Raw) bool {
 }
 
 // regex reads $regex, and $options in the same document. beside is nil for a regular expression that is a value.
-func (p *parser) regex(at *place, where path, v, beside doc.Raw) (*node, error) {
+func (p *parser) regex(at *queryPath, where path, v, beside doc.Raw) (*node, error) {
 	var x doc.Regex
 	switch v.Kind() {
 	case doc.KindString:

@@ -13,7 +13,7 @@ import (
 // bsonType and without references, 2020-12 (schema_2020.go) and draft-07 (schema_draft7.go).
 type schema struct {
 	raw   doc.Raw
-	at    *place
+	at    *queryPath
 	rules []*rule // by op
 	whole bool    // of the document with what the database keeps beside it
 
@@ -55,8 +55,8 @@ const (
 // rule is one keyword of a schema.
 type rule struct {
 	op    ruleOp
-	class uint8  // of the values that it applies to; classMissing: all
-	at    *place // its name is the keyword
+	class uint8      // of the values that it applies to; classMissing: all
+	at    *queryPath // its name is the keyword
 	value doc.Raw
 
 	types       uint32 // bits of typeBit
@@ -83,11 +83,11 @@ type schemaParser struct {
 }
 
 // schema reads the value of $jsonSchema.
-func (p *parser) schema(at *place, v doc.Raw, depth int) (*schema, error) {
+func (p *parser) schema(at *queryPath, v doc.Raw, depth int) (*schema, error) {
 	return (&schemaParser{parser: p}).parse(at, v, depth)
 }
 
-func (p *schemaParser) parse(at *place, v doc.Raw, depth int) (s *schema, err error) {
+func (p *schemaParser) parse(at *queryPath, v doc.Raw, depth int) (s *schema, err error) {
 	if err := p.enter(at, depth); err != nil {
 		return nil, err
 	}
@@ -255,7 +255,7 @@ func (p *schemaParser) sharedKeyword(r *rule, depth int) (known bool, err error)
 	return true, err
 }
 
-func (p *schemaParser) pattern(at *place, text string) (*pattern, error) {
+func (p *schemaParser) pattern(at *queryPath, text string) (*pattern, error) {
 	if p.refs != nil {
 		text = fromECMAScript(text)
 	}
@@ -271,7 +271,7 @@ func (r *rule) decimal(v doc.Raw) *apd.Decimal {
 	return n.decimal()
 }
 
-func schemaCount(at *place, v doc.Raw) (int64, error) {
+func schemaCount(at *queryPath, v doc.Raw) (int64, error) {
 	n, ok := wholeNumber(v)
 	if !ok || n < 0 {
 		return 0, at.bad(codeFailedToParse, "%s wants a whole number from 0, not %s", at.name, show(v))
@@ -314,7 +314,7 @@ func repeated(sorted []doc.Raw) doc.Raw {
 	return nil
 }
 
-func (p *schemaParser) nameList(at *place, v doc.Raw) (list []string, index map[string]int, err error) {
+func (p *schemaParser) nameList(at *queryPath, v doc.Raw) (list []string, index map[string]int, err error) {
 	if v.Kind() != doc.KindArray {
 		return nil, nil, at.bad(codeTypeMismatch, "%s wants an array of names, not %s", at.name, v.Kind().Phrase())
 	}
@@ -354,7 +354,7 @@ func (p *schemaParser) others(r *rule, op ruleOp, class uint8, depth int) error 
 	return p.one(r, op, class, depth)
 }
 
-func boolSchema(at *place, v doc.Raw) *schema {
+func boolSchema(at *queryPath, v doc.Raw) *schema {
 	s := &schema{raw: v, at: at}
 	if allowed, _ := v.Bool(); !allowed {
 		s.rules = []*rule{{op: ruleNever, at: at, value: v}}

@@ -62,7 +62,7 @@ func ParseSchema(raw doc.Raw) (*Schema, error) {
 	return &Schema{root: root, allowance: p.allowance, NamesID: p.refs.applied[root].namesID}, nil
 }
 
-func (p *schemaParser) parse2020(at *place, v doc.Raw, depth int) (s *schema, err error) {
+func (p *schemaParser) parse2020(at *queryPath, v doc.Raw, depth int) (s *schema, err error) {
 	x := p.refs
 	switch v.Kind() {
 	case doc.KindBool:
@@ -257,7 +257,7 @@ type applied struct {
 }
 
 // measure computes applied for a schema that the keyword at refers to, or contains.
-func (x *schemaRefs) measure(s *schema, at *place, depth int) (applied, error) {
+func (x *schemaRefs) measure(s *schema, at *queryPath, depth int) (applied, error) {
 	sum, visited := x.applied[s]
 	switch {
 	case visited && sum.count == 0:

@@ -36,7 +36,7 @@ type SchemaFailure struct {
 	Value   doc.Raw
 	Missing []string     // the required names that are absent
 	Parts   []SchemaPart // the subschemas that fail; of oneOf, or else those that match
-	at      *place
+	at      *queryPath
 }
 
 // SchemaPart is the result of one subschema of a keyword.
@@ -85,7 +85,7 @@ const (
 func (s *Schema) Check(ctx context.Context, v doc.Raw, explain bool) (ok bool, failures []SchemaFailure, err error) {
 	m := newMatcher(v, doc.Meta{}, &Options{})
 	m.eval.ctx = ctx
-	c := schemaCheck{m: m, room: maxFailures, steps: schemaSteps + schemaStepsPerByte*len(v)}
+	c := schemaCheck{m: m, failuresLeft: maxFailures, steps: schemaSteps + schemaStepsPerByte*len(v)}
 	ok, failures = c.check(s.root, v, nil, explain)
 	err = m.failure()
 	if m.done(); err != nil {
@@ -106,9 +106,9 @@ func (s *schema) matches(m *matcher, v doc.Raw) bool {
 
 // schemaCheck is the state of one check. After an error, which the matcher has, every subschema fails.
 type schemaCheck struct {
-	m     *matcher
-	room  int // for failures
-	steps int
+	m            *matcher
+	failuresLeft int // for failures
+	steps        int
 	// scope has the resources that were entered, outermost first, for $dynamicRef.
 	scope []*schemaResource
 }
@@ -126,7 +126,7 @@ func (c *schemaCheck) check(s *schema, v doc.Raw, seen []bool, explain bool) (ok
 		seen = make([]bool, v.Len())
 	}
 	ok = c.spend(s, len(v)/8*min(1, last+1))
-	for i := 0; i <= last && (ok || explain && c.room > 0); i++ {
+	for i := 0; i <= last && (ok || explain && c.failuresLeft > 0); i++ {
 		r := s.rules[i]
 		if r.class != classMissing && r.class != class {
 			continue
@@ -139,7 +139,7 @@ func (c *schemaCheck) check(s *schema, v doc.Raw, seen []bool, explain bool) (ok
 			continue
 		}
 		if ok = false; explain {
-			failures, c.room = append(failures, *f), c.room-1
+			failures, c.failuresLeft = append(failures, *f), c.failuresLeft-1
 		}
 	}
 	if own {
@@ -149,7 +149,7 @@ func (c *schemaCheck) check(s *schema, v doc.Raw, seen []bool, explain bool) (ok
 	return ok, failures
 }
 
-func (p *place) keyword(op ruleOp) string {
+func (p *queryPath) keyword(op ruleOp) string {
 	if op == ruleNever {
 		return ""
 	}
@@ -173,7 +173,7 @@ func mergeSeen(into, from []bool) {
 // apply checks a subschema. If it fails, it is added to f, unless that is nil.
 func (c *schemaCheck) apply(s *schema, v doc.Raw, seen []bool, f *SchemaFailure, name []byte, index int) bool {
 	ok, _ := c.check(s, v, seen, false)
-	if !ok && f != nil && c.room > 0 {
+	if !ok && f != nil && c.failuresLeft > 0 {
 		_, failures := c.check(s, v, seen, true)
 		f.Parts = append(f.Parts, SchemaPart{Name: string(name), Index: index, Schema: s.raw, Failures: failures})
 	}
@@ -194,7 +194,9 @@ func (c *schemaCheck) try(s *schema, v doc.Raw, seen []bool) bool {
 }
 
 // goesOn reports whether a rule that has failed continues, to explain more.
-func (c *schemaCheck) goesOn(f *SchemaFailure) bool { return f != nil && c.room > 0 && c.m.err == nil }
+func (c *schemaCheck) goesOn(f *SchemaFailure) bool {
+	return f != nil && c.failuresLeft > 0 && c.m.err == nil
+}
 
 // holds evaluates a rule. It adds the details of a failure to f, unless that is nil.
 func (c *schemaCheck) holds(r *rule, v doc.Raw, seen []bool, f *SchemaFailure) bool {
@@ -287,7 +289,7 @@ func (c *schemaCheck) required(r *rule, v doc.Raw, f *SchemaFailure) bool {
 	}
 	for i, is := range present {
 		if !is {
-			f.Missing, c.room = append(f.Missing, r.names[i]), c.room-1
+			f.Missing, c.failuresLeft = append(f.Missing, r.names[i]), c.failuresLeft-1
 		}
 	}
 	return missing == 0
@@ -356,7 +358,7 @@ func (c *schemaCheck) dependent(r *rule, at int, v doc.Raw, seen []bool, f *Sche
 		}
 	}
 	if missing != nil && f != nil {
-		f.Parts, c.room = append(f.Parts, SchemaPart{Name: r.names[at], Index: at, Missing: missing}), c.room-len(missing)
+		f.Parts, c.failuresLeft = append(f.Parts, SchemaPart{Name: r.names[at], Index: at, Missing: missing}), c.failuresLeft-len(missing)
 	}
 	return missing == nil
 }

@@ -187,7 +187,7 @@ func (w *projector) positioned(v doc.Raw) doc.Raw {
 	if v.Kind() != doc.KindArray {
 		return v
 	}
-	at := (*place)(nil).field(w.position.text + ".$")
+	at := (*queryPath)(nil).field(w.position.text + ".$")
 	if w.m.position < 0 {
 		w.err = at.failed(51246, "the filter did not match an element of an array, so there is none to show")
 		return nil

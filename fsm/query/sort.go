@@ -31,7 +31,7 @@ func ParseSort(raw doc.Raw, opts Options) (*Sort, error) { return parseSort(raw,
 // ParseFindSort reads the sort of a find, which may also be {"$natural": 1}, {"$natural": -1} or an IndexSort.
 func ParseFindSort(raw doc.Raw, opts Options) (*Sort, error) {
 	if v, ok := doc.Field(raw, api.Natural); ok && (raw.Len() > 1 || NaturalDirection(v) == 0) {
-		return nil, (*place)(nil).bad(codeBadValue, "$natural must be the only field of a sort, and its direction is 1 or -1")
+		return nil, (*queryPath)(nil).bad(codeBadValue, "$natural must be the only field of a sort, and its direction is 1 or -1")
 	}
 	return parseSort(raw, opts, true)
 }
@@ -71,7 +71,7 @@ func (s *Sort) OnlyNatural() bool { return s.Natural() != 0 && len(s.keys) == 0 
 
 // parseSort reads a sort. With natural, its last fields may be IndexOrder and $natural.
 func parseSort(raw doc.Raw, opts Options, natural bool) (*Sort, error) {
-	var top *place
+	var top *queryPath
 	p, err := newParser(opts)
 	if err != nil {
 		return nil, err
@@ -270,7 +270,7 @@ func (s *Sort) arrayKey(m *matcher, dst []byte) ([]byte, error) {
 				continue
 			}
 			if met != nil && &met[0] != &first[0] || array != nil && found != nil && &array[0] != &found[0] {
-				return (*place)(nil).failed(codeBadValue, "a sort cannot use two arrays of one document that do not lie in each other")
+				return (*queryPath)(nil).failed(codeBadValue, "a sort cannot use two arrays of one document that do not lie in each other")
 			}
 			if met = first; found != nil {
 				array, inside[i] = found, true

@@ -48,7 +48,7 @@ func IndexSort(fields doc.Ordered, collation doc.Raw, min []doc.Raw) (doc.Raw, e
 }
 
 // readIndexOrder reads the value of IndexOrder, after the sort's keys.
-func (s *Sort) readIndexOrder(at *place, v doc.Raw) (err error) {
+func (s *Sort) readIndexOrder(at *queryPath, v doc.Raw) (err error) {
 	collation, _ := doc.Field(v, "collation")
 	min, hasMin := doc.Field(v, "min")
 	if v.Kind() != doc.KindMap || hasMin && (min.Kind() != doc.KindArray || min.Len() != len(s.keys)) {

@@ -210,11 +210,11 @@ func (t *listTally) extend(e *evaluator, a *Accumulator, n int, values []byte) e
 		return err
 	}
 	if size > cap(t.all) && size > keepBuffer { // append would copy a large list twenty times
-		room := min(size+size/2, maxTally)
-		if !e.charge(room - max(cap(t.all), len(values))) { // the values may be charged already
+		capacity := min(size+size/2, maxTally)
+		if !e.charge(capacity - max(cap(t.all), len(values))) { // the values may be charged already
 			return e.err
 		}
-		t.all = append(make([]byte, 0, room), t.all...)
+		t.all = append(make([]byte, 0, capacity), t.all...)
 	}
 	t.n, t.all = t.n+n, append(t.all, values...)
 	return nil

@@ -52,7 +52,7 @@ func (n *node) withoutText() *node {
 
 func (n *node) hasText() bool { return n.op == opText || slices.ContainsFunc(n.kids, (*node).hasText) }
 
-func (p *parser) parseText(at *place, v doc.Raw) (*node, error) {
+func (p *parser) parseText(at *queryPath, v doc.Raw) (*node, error) {
 	switch {
 	case !p.Text || p.inner > 0:
 		return nil, at.bad(codeBadValue, "$text is not allowed in this context: it needs a query of a collection, and cannot be inside $elemMatch")
@@ -87,7 +87,7 @@ func (p *parser) parseText(at *place, v doc.Raw) (*node, error) {
 }
 
 // placeText notes or rejects that the $text condition is in a logical operator.
-func (p *parser) placeText(at *place, n *node) error {
+func (p *parser) placeText(at *queryPath, n *node) error {
 	switch {
 	case p.text == nil || n.op == opAnd || !n.hasText():
 	case n.op == opNor:

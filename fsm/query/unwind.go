@@ -75,7 +75,7 @@ func ParsePushedGrouping(raw doc.Raw, opts Options) (*Grouping, error) {
 }
 
 func errNeedsRow() error {
-	return (*place)(nil).bad(codeBadValue, "these stages cannot be part of a group (use a pipeline)")
+	return (*queryPath)(nil).bad(codeBadValue, "these stages cannot be part of a group (use a pipeline)")
 }
 
 func (p *parser) rowStage(stage doc.Raw) (s rowStage, err error) {

@@ -32,7 +32,7 @@ type Update struct {
 	renames    bool
 	touchesID  bool // a path begins with _id
 	// insertOnly is a top-level field whose name begins with $. As in MongoDB, only an upsert's insert can set it.
-	insertOnly *place
+	insertOnly *queryPath
 	spec       UpdateSpec
 	opts       Options
 }
@@ -64,7 +64,7 @@ func ParseUpdate(s UpdateSpec, filter *Filter, opts Options) (*Update, error) {
 	if err := b.arrayFilters(s.ArrayFilters); err != nil {
 		return nil, err
 	}
-	var top *place
+	var top *queryPath
 	switch first := firstName(s.Update); {
 	case s.Update.Kind() == doc.KindArray:
 		if s.ArrayFilters.Len() > 0 {
@@ -116,7 +116,7 @@ func (u *Update) ApplyContext(ctx context.Context, body doc.Raw, meta doc.Meta) 
 
 // checkResult rejects a body that cannot be stored.
 func checkResult(body doc.Raw) error {
-	var top *place
+	var top *queryPath
 	if most := doc.Form2.MaxBytes(); len(body) > most {
 		return top.tooLarge(len(body))
 	} else if most = doc.Form2.MaxDepth(); doc.Depth(body) > most {
@@ -127,7 +127,7 @@ func checkResult(body doc.Raw) error {
 	return nil
 }
 
-func (p *place) tooLarge(size int) *Error {
+func (p *queryPath) tooLarge(size int) *Error {
 	err := p.failed(codeTooLarge, "the document would have %d bytes, the limit is %d", size, doc.Form2.MaxBytes())
 	err.Code = api.CodeDocumentTooLarge
 	return err
@@ -167,7 +167,7 @@ func (u *Update) operate(ctx context.Context, body doc.Raw, meta doc.Meta) (doc.
 
 // changedID is the error of an update that would change a document's _id.
 func (u *Update) changedID(old, id doc.Raw) error {
-	at := (*place)(nil).field(doc.FieldID)
+	at := (*queryPath)(nil).field(doc.FieldID)
 	for _, c := range u.changes {
 		if c.parts[0].name == doc.FieldID {
 			at = c.at

@@ -207,17 +207,17 @@ type step struct {
 }
 
 // steps takes a list apart, by the names at a part of the paths.
-func steps(room []step, list []*change, at int) []step {
+func steps(buf []step, list []*change, at int) []step {
 	for first := 0; first < len(list); {
 		name := list[first].parts[at]
 		end := first + 1
 		for end < len(list) && list[end].parts[at].name == name.name {
 			end++
 		}
-		room = append(room, step{part: name, list: list[first:end]})
+		buf = append(buf, step{part: name, list: list[first:end]})
 		first = end
 	}
-	return room
+	return buf
 }
 
 // few is up to how many steps are looked through one by one.

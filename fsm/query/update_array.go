@@ -79,8 +79,8 @@ func parsePush(_ *updateParser, c *change) error {
 }
 
 // pushSort reads 1, -1 or a sort of documents.
-func pushSort(at *place, v doc.Raw) (*Sort, error) {
-	direction := func(at *place, v doc.Raw) (bool, error) {
+func pushSort(at *queryPath, v doc.Raw) (*Sort, error) {
+	direction := func(at *queryPath, v doc.Raw) (bool, error) {
 		n, ok := wholeNumber(v)
 		if !ok || n != 1 && n != -1 {
 			return false, at.bad(codeBadValue, "the direction is 1 or -1, not %s", show(v))

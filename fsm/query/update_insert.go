@@ -58,7 +58,7 @@ func (u *Update) InsertContext(ctx context.Context) (id, body doc.Raw, err error
 		body = withOwnID(id, body)
 	}
 	if _, body, err = doc.SplitForeign(body); err != nil {
-		return nil, nil, (*place)(nil).field(doc.FieldID).failed(codeBadID, "%v", err)
+		return nil, nil, (*queryPath)(nil).field(doc.FieldID).failed(codeBadID, "%v", err)
 	}
 	return id, body, checkResult(body)
 }
@@ -98,7 +98,7 @@ type equalities struct {
 	idOnly bool
 }
 
-func (e *equalities) filter(at *place, filter doc.Raw) error {
+func (e *equalities) filter(at *queryPath, filter doc.Raw) error {
 	for it := filter.Iter(); it.Next(); {
 		name, v := string(it.Key()), it.Value()
 		here := at.field(name)
@@ -123,7 +123,7 @@ func (e *equalities) filter(at *place, filter doc.Raw) error {
 }
 
 // operators collects the equality among the operators of a field.
-func (e *equalities) operators(at *place, name string, ops doc.Raw) error {
+func (e *equalities) operators(at *queryPath, name string, ops doc.Raw) error {
 	for it := ops.Iter(); it.Next(); {
 		v := it.Value()
 		here := at.field(string(it.Key()))
@@ -149,7 +149,7 @@ func (e *equalities) operators(at *place, name string, ops doc.Raw) error {
 	return nil
 }
 
-func (e *equalities) equal(at *place, name string, v doc.Raw) error {
+func (e *equalities) equal(at *queryPath, name string, v doc.Raw) error {
 	if v.Kind() == doc.KindRegex || strings.HasPrefix(name, "$") && !strings.HasPrefix(name, "$_") {
 		return nil
 	}

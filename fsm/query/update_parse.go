@@ -10,7 +10,7 @@ import (
 
 // change is one operator on one path.
 type change struct {
-	at    *place
+	at    *queryPath
 	parts []part
 	op    *modifier
 	value doc.Raw // the operand, if it is a plain value
@@ -59,7 +59,7 @@ type arrayFilter struct {
 
 // operators reads a map of operators.
 func (b *updateParser) operators(update doc.Raw) error {
-	var top *place
+	var top *queryPath
 	for it := update.Iter(); it.Next(); {
 		name := string(it.Key())
 		at := top.field(name)
@@ -86,7 +86,7 @@ func (b *updateParser) operators(update doc.Raw) error {
 }
 
 // change reads an operator's operand for one path.
-func (b *updateParser) change(at *place, op *modifier, path string, v doc.Raw) error {
+func (b *updateParser) change(at *queryPath, op *modifier, path string, v doc.Raw) error {
 	if err := b.enter(at, 1); err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (b *updateParser) change(at *place, op *modifier, path string, v doc.Raw) e
 
 // replacement reads a document that takes the place of another.
 func (b *updateParser) replacement(update doc.Raw) error {
-	var top *place
+	var top *queryPath
 	for it := update.Iter(); it.Next(); {
 		if name := string(it.Key()); strings.HasPrefix(name, "$") {
 			if b.Foreign && !doc.IsReservedName(name) {
@@ -136,7 +136,7 @@ func (b *updateParser) replacement(update doc.Raw) error {
 
 // arrayFilters reads the filters that $[name] refers to.
 func (b *updateParser) arrayFilters(list doc.Raw) error {
-	at := (*place)(nil).field("arrayFilters")
+	at := (*queryPath)(nil).field("arrayFilters")
 	if list == nil {
 		return nil
 	}

@@ -36,7 +36,7 @@ func namedPart(name string) part {
 }
 
 // path takes an updated path apart.
-func (b *updateParser) path(at *place, text string) ([]part, error) {
+func (b *updateParser) path(at *queryPath, text string) ([]part, error) {
 	if text == "" {
 		return nil, at.bad(codeEmptyName, "a path cannot be empty")
 	}

@@ -9,7 +9,7 @@ import (
 // stage is one step of a pipeline that changes documents: a projection, or an
 // expression whose value takes the document's place.
 type stage struct {
-	at      *place
+	at      *queryPath
 	project *Projection
 	replace *Expression
 }
@@ -18,7 +18,7 @@ type stage struct {
 func (b *updateParser) stages(list doc.Raw) error {
 	b.out.pipeline = make([]stage, 0, min(list.Len(), maxNodes))
 	for it, i := list.Iter(), 0; it.Next(); i++ {
-		at := (*place)(nil).field("pipeline").element(i)
+		at := (*queryPath)(nil).field("pipeline").element(i)
 		if err := b.enter(at, 1); err != nil {
 			return err
 		}
@@ -37,7 +37,7 @@ func (b *updateParser) stages(list doc.Raw) error {
 	return nil
 }
 
-func (b *updateParser) stage(at *place, one doc.Raw) (stage, error) {
+func (b *updateParser) stage(at *queryPath, one doc.Raw) (stage, error) {
 	name := firstName(one)
 	v, _ := doc.Field(one, name)
 	at = at.field(name)
@@ -79,7 +79,7 @@ func (b *updateParser) stage(at *place, one doc.Raw) (stage, error) {
 }
 
 // newRoot is the expression of a $replaceRoot.
-func newRoot(at *place, v doc.Raw) (*place, doc.Raw, error) {
+func newRoot(at *queryPath, v doc.Raw) (*queryPath, doc.Raw, error) {
 	if v.Kind() != doc.KindMap {
 		return at, nil, at.bad(40229, `$replaceRoot wants a document such as {"newRoot": "$address"}, not %s`, show(v))
 	}
@@ -97,7 +97,7 @@ func newRoot(at *place, v doc.Raw) (*place, doc.Raw, error) {
 
 // unsetFields makes a projection of the names that a $unset has: a string, or an
 // array of strings.
-func unsetFields(at *place, v doc.Raw) (doc.Raw, error) {
+func unsetFields(at *queryPath, v doc.Raw) (doc.Raw, error) {
 	names := items(v)
 	switch {
 	case v.Kind() == doc.KindString:

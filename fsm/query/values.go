@@ -22,7 +22,7 @@ func ParseValues(raw doc.Raw, opts Options) (*Values, error) {
 	}
 	text, ok := raw.Str()
 	if !ok {
-		return nil, (*place)(nil).bad(codeTypeMismatch, `the field is a path such as "address.city", not %s`, raw.Kind().Phrase())
+		return nil, (*queryPath)(nil).bad(codeTypeMismatch, `the field is a path such as "address.city", not %s`, raw.Kind().Phrase())
 	}
 	where, err := p.fieldPath(nil, text, true)
 	if err != nil && p.Foreign && text != "" && !strings.Contains(text, "\x00") {

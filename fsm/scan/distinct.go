@@ -19,25 +19,26 @@ func (x *execution) skipsEntries() bool {
 		return true
 	}
 	ignoresDuplicates := x.q.Values != nil || x.q.Grouping != nil && x.q.Grouping.IgnoresDuplicates()
-	if !ignoresDuplicates || x.Cover == nil || len(x.Walks) != 1 {
+	if !ignoresDuplicates || x.Cover == nil || len(x.Scans) != 1 {
 		return false
 	}
-	w := &x.Walks[0]
-	return !w.Dense && w.Inner == nil && w.Index.Traits&(index.Many|index.Wild) == 0 && len(w.Index.Spec().Include) == 0
+	w := &x.Scans[0]
+	return !w.Dense && w.Inner == nil && w.Index.Traits&(index.Multikey|index.Overflow) == 0 &&
+		len(w.Index.Spec().Include) == 0
 }
 
 // scanDistinct is scanIndex for such a plan.
-func (x *execution) walkDistinct(ctx context.Context, fn func(fsm.IndexEntry) (more bool)) error {
+func (x *execution) scanDistinct(ctx context.Context, fn func(fsm.IndexEntry) (more bool)) error {
 	if len(x.ran.Entries) == 0 {
 		x.ran.Entries = make([]uint64, 1)
 	}
-	w, more := &x.Walks[0], true
+	w, more := &x.Scans[0], true
 	visit := func(e fsm.IndexEntry) (skip int, _ bool) {
 		x.ran.Entries[0]++
 		if x.ran.Entries[0]%1024 == 0 {
 			x.err = ctx.Err()
 		}
-		told, fetched := x.ran.Told, x.ran.Docs
+		told, fetched := x.ran.Covered, x.ran.Docs
 		more = x.err == nil && fn(e)
 		if x.EachValue {
 			if x.ran.Docs > fetched { // otherwise a write of the transaction replaces the document
@@ -46,7 +47,7 @@ func (x *execution) walkDistinct(ctx context.Context, fn func(fsm.IndexEntry) (m
 			return skip, more
 		}
 		// The key does not distinguish a missing field from null, so those documents are fetched one by one.
-		if x.ran.Told > told || mutant.On(mutant.DistinctSkipsNull) {
+		if x.ran.Covered > told || mutant.On(mutant.DistinctSkipsNull) {
 			skip = x.Cover.Deciding(e.Key)
 		}
 		return skip, more
@@ -63,7 +64,7 @@ func (x *execution) walkDistinct(ctx context.Context, fn func(fsm.IndexEntry) (m
 // If their IDs are too many for memory, it starts over in ID order.
 func (x *execution) countMultikey(ctx context.Context) error {
 	ids, size := map[string]struct{}{}, 0
-	err := x.walk(ctx, 0, func(e fsm.IndexEntry) bool {
+	err := x.scanIndex(ctx, 0, func(e fsm.IndexEntry) bool {
 		id := e.ID()
 		ids[id] = struct{}{}
 		x.out.Count = uint64(len(ids))
@@ -71,10 +72,10 @@ func (x *execution) countMultikey(ctx context.Context) error {
 		return size <= MaxAggregated && x.withinBudget()
 	})
 	if size <= MaxAggregated || err != nil || x.err != nil {
-		x.ran.Named = x.out.Count
+		x.ran.Candidates = x.out.Count
 		return err
 	}
-	x.wasted, x.ran = x.spent(), plan.Ran{}
+	x.wasted, x.ran = x.spent(), plan.ExecStats{}
 	x.reset()
 	return x.scanByID(ctx)
 }
@@ -84,7 +85,7 @@ const setEntryBytes = 40
 
 // skipScan is scanIndex for a plan that bounds the second field of an index, but not the first. It finds each value
 // of the first field with a seek, and then reads the inner ranges for that value.
-func (x *execution) walkInner(w *plan.Walk, visit func(e fsm.IndexEntry, inRange bool) (more bool)) error {
+func (x *execution) skipScan(w *plan.IndexScan, visit func(e fsm.IndexEntry, inRange bool) (more bool)) error {
 	more := true
 	for rest := index.All; more && x.withinBudget(); {
 		var first []byte

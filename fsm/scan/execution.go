@@ -21,7 +21,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// Storage is what a request reads: an fsm.Snapshot, which describes the methods, or an fsm.Joint.
+// Storage is what a request reads: an fsm.Snapshot, which describes the methods, or an fsm.JointRead.
 type Storage interface {
 	Get(k fsm.ReadKey, version uint64) (api.Document, error)
 	Iterate(in int, after string, reverse bool, fn func(api.Document) (more bool)) error
@@ -51,7 +51,7 @@ type execution struct {
 	row     row
 
 	plan.Plan
-	ran       plan.Ran
+	ran       plan.ExecStats
 	forced    bool        // the plan may not be abandoned
 	cache     *plan.Cache // nil: the plan is not from a cache
 	shape     uint64
@@ -133,21 +133,22 @@ func (x *execution) reset() {
 
 // run drives the source that carries out the plan.
 func (x *execution) run(ctx context.Context) (err error) {
-	q, indexed := x.q, len(x.Walks) > 0
+	q, indexed := x.q, len(x.Scans) > 0
 	if !indexed && q.Keys == nil && !x.inColumns && !x.useScanCache() {
 		return x.err
 	}
-	if err := x.dependOnEmptyWalks(); err != nil {
+	if err := x.dependOnEmptyScans(); err != nil {
 		return err
 	}
 	switch {
 	case q.countsAll():
 		x.out.Count, _, err = x.storage.Count(0)
-	case q.After == "" && q.Want == api.WantCount && x.Exact && len(x.Walks) == 1 && len(q.Except) == 0:
-		err = x.walk(ctx, 0, func(fsm.IndexEntry) bool { x.out.Count++; return x.withinBudget() })
-	case q.After == "" && q.Want == api.WantCount && x.Decided && len(x.Walks) == 1 && len(q.Except) == 0:
+	case q.After == "" && q.Want == api.WantCount && x.Exact && len(x.Scans) == 1 && len(q.Except) == 0:
+		err = x.scanIndex(ctx, 0, func(fsm.IndexEntry) bool { x.out.Count++; return x.withinBudget() })
+	case q.After == "" && q.Want == api.WantCount && x.Decided && len(x.Scans) == 1 && len(q.Except) == 0:
 		err = x.countMultikey(ctx)
-	case q.After == "" && x.Cover != nil && q.anyOrder() && x.Walks[0].Index.Traits&(index.Many|index.Wild) == 0:
+	case q.After == "" && x.Cover != nil && q.anyOrder() &&
+		x.Scans[0].Index.Traits&(index.Multikey|index.Overflow) == 0:
 		err = x.scanEntries(ctx)
 	case q.After == "" && x.EachValue:
 		err = x.scanEntries(ctx)
@@ -246,7 +247,7 @@ func (x *execution) choosePlan() error {
 		return nil
 	}
 	// The column cache replaces a plan that reads all documents, or all entries of a complete index.
-	all := len(x.Walks) == 0 || len(x.Walks) == 1 && !x.Walks[0].Narrows()
+	all := len(x.Scans) == 0 || len(x.Scans) == 1 && !x.Scans[0].Narrows()
 	if x.forced || !all || a.PlanOnly || x.skipsEntries() || x.prefersIDOrder() {
 		return nil
 	}
@@ -259,14 +260,14 @@ func (x *execution) choosePlan() error {
 
 // orderByID makes a collection scan one in sort order if the sort is by _id, and reports whether it did.
 func (x *execution) orderByID() bool {
-	if len(x.Walks) > 0 || x.q.After != "" || x.q.Access.Unordered {
+	if len(x.Scans) > 0 || x.q.After != "" || x.q.Access.Unordered {
 		return false
 	}
 	x.Ordered, x.Reverse = plan.SortsByID(x.q.Sort)
 	return x.Ordered
 }
 
-func (x *execution) useCollectionScan() { x.Plan = plan.Plan{Cost: x.Cost, Others: x.Others} }
+func (x *execution) useCollectionScan() { x.Plan = plan.Plan{Cost: x.Cost, Rejected: x.Rejected} }
 
 func (x *execution) planWithIndexes() error {
 	q, a := x.q, &x.q.Access
@@ -276,7 +277,7 @@ func (x *execution) planWithIndexes() error {
 		return err
 	}
 	indexes = slices.DeleteFunc(indexes, func(x plan.Index) bool { return !slices.Contains(a.Indexes, x.Number) })
-	question := x.question(docs)
+	question := x.plannerQuery(docs)
 	if q.In.Prefix != "" && len(indexes) > 0 {
 		question.Prefix = true
 		if question.Documents, err = x.estimatePrefix(docs); err != nil {
@@ -289,7 +290,7 @@ func (x *execution) planWithIndexes() error {
 		x.cache, x.documents = x.storage.Plans(), question.Documents
 		question.Collection = uint32(q.In.Collection)
 		x.Plan = x.cache.Choose(x.shape, question, indexes)
-		x.applyLessons(lesson, &question, indexes)
+		x.applyFeedback(lesson, &question, indexes)
 	} else if all := plan.Plans(question, indexes); len(all) > 0 {
 		x.Plan, x.forced = all[a.Pick%uint64(len(all))], true
 	}
@@ -300,20 +301,20 @@ func (x *execution) planWithIndexes() error {
 		x.useCollectionScan()
 	}
 	switch {
-	case len(x.Walks) == 0 && a.Hint != "" && a.Hint != api.Natural:
+	case len(x.Scans) == 0 && a.Hint != "" && a.Hint != api.Natural:
 		return api.Refuse(api.CodeIndexNotFound, "the index %s cannot serve this query: it may lack some of the documents, or was built after the time that is read (leave the hint out)", a.Hint)
-	case len(x.Walks) == 0 && a.RequireIndex:
+	case len(x.Scans) == 0 && a.RequireIndex:
 		return api.Refuse(api.CodeIndexNeeded, "no index serves the query, and a collection scan is not allowed (create an index on a field of the filter)")
-	case a.Budget > 0 && x.Known && x.Cost.Micros > float64(a.Budget):
+	case a.Budget > 0 && x.HasStats && x.Cost.Micros > float64(a.Budget):
 		return CostExceeded("the query would cost", x.Cost.Micros, a.Budget, x.String())
 	}
 	return nil
 }
 
-func (x *execution) question(docs uint64) plan.Question {
+func (x *execution) plannerQuery(docs uint64) plan.Query {
 	q, a := x.q, &x.q.Access
-	p := plan.Question{Filter: x.filter, Sort: q.Sort, Fields: q.Fields, Values: q.Values, Group: q.Grouping, Documents: docs,
-		Hint: a.Hint, Must: a.RequireIndex, Explain: a.Explain, Count: q.Want == api.WantCount, Narrow: q.inTransaction()}
+	p := plan.Query{Filter: x.filter, Sort: q.Sort, Fields: q.Fields, Values: q.Values, Group: q.Grouping, Documents: docs,
+		Hint: a.Hint, RequireIndex: a.RequireIndex, Explain: a.Explain, Count: q.Want == api.WantCount, Narrow: q.inTransaction()}
 	if !q.aggregates() {
 		p.First = uint64(q.First)
 		if q.Joined > 0 { // each group has about its share of the first documents
@@ -328,7 +329,7 @@ func (x *execution) question(docs uint64) plan.Question {
 		p.First = uint64(q.First)
 	}
 	p.IDRange, _ = q.boundsIDs()
-	p.Bare = q.aggregates() || q.NoBody || a.Bare && q.Fields != nil
+	p.FieldsOnly = q.aggregates() || q.NoBody || a.Bare && q.Fields != nil
 	q.restrict(&p)
 	return p
 }
@@ -407,8 +408,8 @@ func (x *execution) report() {
 	out.Rows, out.Bytes = cost.Rows, cost.Bytes
 	x.ran.Docs, x.ran.Found = out.Examined, out.Count+uint64(len(out.values))
 	out.Examined += x.extraDocs
-	if x.cache != nil && len(x.Walks) > 0 && !x.learned {
-		x.cache.Ran(x.shape, &x.Plan, x.ran.All()/x.groups(), x.ran.Docs/x.groups())
+	if x.cache != nil && len(x.Scans) > 0 && !x.learned {
+		x.cache.RecordExecution(x.shape, &x.Plan, x.ran.All()/x.groups(), x.ran.Docs/x.groups())
 	}
 	info.Indexes, info.How, info.Ordered, info.Spent = strings.Join(x.Names(), ", "), x.String(), x.Ordered, uint64(x.spent()+x.extraMicros)
 	info.Learned = x.learned
@@ -420,8 +421,8 @@ func (x *execution) report() {
 	case x.abandoned != "":
 		info.How += " (" + x.abandoned + " named too many)"
 	}
-	if q.In.Prefix != "" && len(x.Walks) == 0 && q.Keys == nil {
-		info.How = strings.Replace(info.How, plan.LookAtAll, "scan of an ID prefix", 1)
+	if q.In.Prefix != "" && len(x.Scans) == 0 && q.Keys == nil {
+		info.How = strings.Replace(info.How, plan.CollectionScan, "scan of an ID prefix", 1)
 	}
 	if !q.Access.Explain {
 		return
@@ -434,7 +435,7 @@ func (x *execution) report() {
 	for _, s := range x.Steps(&x.ran, q.Sort != nil) {
 		use.Steps = append(use.Steps, api.PlanStep{Depth: uint32(s.Depth), What: s.What, Index: s.Index, Expected: s.Expected, Rows: s.Rows})
 	}
-	for _, o := range x.Others {
+	for _, o := range x.Rejected {
 		use.Others = append(use.Others, api.PlanOther{Index: o.Index, How: o.How, Cost: uint64(o.Cost), Why: o.Why})
 	}
 	info.Details = api.Append(nil, &use)

@@ -27,7 +27,7 @@ func (r idRange) start(reverse bool) string {
 }
 
 // split divides the range above one of its IDs, and returns the parts in scan order.
-func (r idRange) cut(id string, reverse bool) (first, rest idRange) {
+func (r idRange) split(id string, reverse bool) (first, rest idRange) {
 	low, high := idRange{r.after, id + "\x00"}, idRange{id, r.before}
 	if reverse {
 		return high, low
@@ -52,11 +52,11 @@ var boundKinds = []doc.Kind{doc.KindInt, doc.KindFloat, doc.KindDecimal, doc.Kin
 var lateKinds = []doc.Kind{doc.KindMap, doc.KindBytes, doc.KindBinary, doc.KindBool, doc.KindMongoTime}
 
 // narrowIDs removes from ranges most IDs that fail the filter's comparisons of _id.
-func narrowIDs(ranges []idRange, a *query.Ask) []idRange {
-	for i := 0; a.Kind == query.AskAll && i < len(a.Of); i++ {
+func narrowIDs(ranges []idRange, a *query.Predicate) []idRange {
+	for i := 0; a.Kind == query.PredAnd && i < len(a.Of); i++ {
 		ranges = narrowIDs(ranges, &a.Of[i])
 	}
-	lower, upper := a.Kind == query.AskGreater || a.Kind == query.AskGreaterOrEqual, a.Kind == query.AskLess || a.Kind == query.AskLessOrEqual
+	lower, upper := a.Kind == query.PredGreater || a.Kind == query.PredGreaterOrEqual, a.Kind == query.PredLess || a.Kind == query.PredLessOrEqual
 	if !lower && !upper || a.Path != doc.FieldID {
 		return ranges
 	}
@@ -114,7 +114,7 @@ func (q *Request) boundsIDs() (bounded, above bool) {
 		return false, false
 	}
 	all := []idRange{{"", "\xff"}}
-	ask, _ := q.Filter.Ask()
+	ask, _ := q.Filter.Predicate()
 	ranges := narrowIDs(all, &ask)
 	if len(ranges) == 0 {
 		return true, true
@@ -172,9 +172,9 @@ func idsBetween(first, last string, reverse bool) []idRange {
 func (s *sortedScan) readByID(ctx context.Context) error {
 	q, out := s.q, s.out
 	out.Truncated = q.Until.ID != ""
-	ask, _ := q.Filter.Ask()
+	ask, _ := q.Filter.Predicate()
 	if s.outgrowsOptimistic() {
-		return fsm.ErrGlance
+		return fsm.ErrReadTooLarge
 	}
 	more := true
 	for _, r := range narrowIDs(idsBetween(q.Past.ID, q.Until.ID, s.Reverse), &ask) {
@@ -194,7 +194,7 @@ func (s *sortedScan) readByID(ctx context.Context) error {
 				return false
 			}
 			if s.ran.Docs++; q.Optimistic && s.ran.Docs > s.maxExamined() {
-				s.err = fsm.ErrGlance
+				s.err = fsm.ErrReadTooLarge
 			}
 			more = s.withinBudget() && (s.omits(d.ID) || s.push(ctx, &d))
 			out.fitResponse()

@@ -70,7 +70,7 @@ func (s *sortedScan) refill(r *mergedRange) error {
 	}
 	keys, size := r.unread, 0
 	r.unread = index.Range{}
-	err := s.storage.Entries(0, s.Walks[0].Index, keys, s.Reverse, func(e fsm.IndexEntry) bool {
+	err := s.storage.Entries(0, s.Scans[0].Index, keys, s.Reverse, func(e fsm.IndexEntry) bool {
 		n := len(r.entries)
 		isEnough := n > r.read+1 || size >= mergeBytes
 		if isEnough && (!bytes.Equal(e.Key, r.entries[n-1].Key) || mutant.On(mutant.MergeSplitsKey)) {

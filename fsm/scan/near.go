@@ -173,14 +173,14 @@ func (n *nearest) Search(_ context.Context, s *Search) error {
 	prefixes, after := s.Index.Around(s.Filter, n.field)
 	x := &nearSearch{nearest: n, s: s, after: after, limit: min(max(2*cmp.Or(s.First, MaxKeys), 32), MaxKeys)}
 	x.firstLevel = min(int(math.Log2(1+float64(s.Documents)*crowding/float64(len(n.grid.Faces())*x.limit))/2+0.5), geo.MaxLevel)
-	if s.Index.Traits&index.Many != 0 {
+	if s.Index.Traits&index.Multikey != 0 {
 		x.offered = map[string]bool{}
 	}
 	if prefixes == nil {
 		return x.scanAll()
 	}
-	if s.Index.Traits&index.Wild != 0 {
-		if err := s.Entries(index.PointOf(index.Any), false, func(e fsm.IndexEntry) bool { return x.offer(hitOf(&e)) }); err != nil {
+	if s.Index.Traits&index.Overflow != 0 {
+		if err := s.Entries(index.PointOf(index.OverflowKey), false, func(e fsm.IndexEntry) bool { return x.offer(hitOf(&e)) }); err != nil {
 			return err
 		}
 	}
@@ -284,7 +284,7 @@ func (x *nearSearch) continues(key []byte) bool {
 // scanAll serves a filter that leaves the fields before the cells open. It saves fetches if keys end with the cell.
 func (x *nearSearch) scanAll() error {
 	endsWithCell := x.field == len(x.s.Index.Spec().Fields)-1
-	return x.s.Entries(index.Range{From: index.Any, To: index.All.To}, false, func(e fsm.IndexEntry) bool {
+	return x.s.Entries(index.Range{From: index.OverflowKey, To: index.All.To}, false, func(e fsm.IndexEntry) bool {
 		if endsWithCell && len(e.Key) > index.CellBytes {
 			if entry := (nearItem{cell: index.CellOf(e.Key[len(e.Key)-index.CellBytes:])}); entry.cell == 0 || !x.matters(&entry) {
 				return true

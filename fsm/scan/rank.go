@@ -24,7 +24,7 @@ type RankKind struct {
 	Ascending bool     // the lowest score is the best
 	// Ordered: a find without a sort is in rank order. Otherwise it needs a sort by the score.
 	Ordered bool
-	// Separate: each group is searched alone. In an fsm.Joint, entries with one key have no order.
+	// Separate: each group is searched alone. In an fsm.JointRead, entries with one key have no order.
 	Separate bool
 	InMemory string // what its plan calls the entries of a resident copy; empty: entries
 

@@ -78,7 +78,7 @@ func searchVisible(ctx context.Context, s *Search, counter Counter) (*Result, er
 		return nil, err
 	}
 	visible := float64(s.Documents)
-	if len(scan.Walks) > 0 || scan.IDs > 0 {
+	if len(scan.Scans) > 0 || scan.IDs > 0 {
 		visible = max(scan.Cost.Keys, scan.Cost.Docs, float64(scan.IDs))
 	}
 	if float64(entries) > visible {
@@ -114,7 +114,7 @@ func (s *Search) countVisible(counter Counter, terms []string) error {
 			return true
 		})
 		if err == nil && x.q.Optimistic && uint64(len(seen)) > x.maxExamined() {
-			err = fsm.ErrGlance
+			err = fsm.ErrReadTooLarge
 		}
 		for i := 0; i < len(hits) && err == nil && x.err == nil; i++ {
 			if d, ok := s.fetch(&hits[i]); ok && x.q.Rules.Show(&d) {

@@ -80,8 +80,8 @@ type Request struct {
 	Access      Access
 
 	// The remaining fields are not sent to other nodes.
-	Optimistic bool // fail with fsm.ErrGlance as soon as the request is known not to finish
-	Joined     int  // how many groups an fsm.Joint reads together; 0: one group is read
+	Optimistic bool // fail with fsm.ErrReadTooLarge as soon as the request is known not to finish
+	Joined     int  // how many groups an fsm.JointRead reads together; 0: one group is read
 	// Skip is how many of the First documents may be left out, beginning with the first. It is for a
 	// request that reads all groups.
 	Skip int

@@ -51,15 +51,15 @@ func (q *Query) conceals(paths []string, known bool) bool {
 }
 
 // restrict keeps the planner from using the concealed values in an index for a sort or an index-only plan.
-func (q *Query) restrict(p *plan.Question) {
+func (q *Query) restrict(p *plan.Query) {
 	p.Restricted = q.Rules != nil
 	if !q.Rules.ConcealsFields() {
 		return
 	}
 	if q.PlannedSort() != q.Sort {
-		p.InOrder, p.Bare = false, false
+		p.InOrder, p.FieldsOnly = false, false
 	}
 	if q.Fields != nil && q.conceals(q.Fields.Paths()) || q.Values != nil && q.conceals(q.Values.Reads()) || q.Grouping != nil && q.conceals(q.Grouping.Reads()) {
-		p.Bare = false
+		p.FieldsOnly = false
 	}
 }

@@ -158,7 +158,7 @@ func (s *Search) Offer(h Hit) (more bool) {
 			x.out.fitResponse()
 		}
 		if x.err == nil && x.q.Optimistic && x.ran.Docs > x.maxExamined() {
-			x.err = fsm.ErrGlance
+			x.err = fsm.ErrReadTooLarge
 		}
 	}
 	return x.err == nil
@@ -266,7 +266,7 @@ func (s *Search) inIDOrder(ctx context.Context) error {
 	}
 	s.compact()
 	if s.truncated && x.q.Optimistic && (x.q.Sort != nil || x.q.aggregates()) {
-		return fsm.ErrGlance
+		return fsm.ErrReadTooLarge
 	}
 	x.start = time.Now() // the next request repeats the search, so this one gets a whole time slice for its hits
 	for i := range s.hits {
@@ -295,7 +295,7 @@ func (s *Search) report() {
 	if x.q.Access.Explain {
 		info.Details = api.Append(nil, &api.IndexUse{Micros: uint64(time.Since(x.start).Microseconds()), Steps: []api.PlanStep{
 			{What: "score and filter the documents", Rows: x.out.Count},
-			{Depth: 1, What: plan.LookUpAll, Rows: x.ran.Docs},
+			{Depth: 1, What: plan.FetchAll, Rows: x.ran.Docs},
 			{Depth: 2, What: "search the index (" + x.q.Rank.Name + ")", Index: name, Rows: x.ran.Entries[0] + s.inMemory},
 		}})
 	}

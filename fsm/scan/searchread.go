@@ -16,7 +16,7 @@ func (s *Search) Total(key []byte) (fsm.Total, error) {
 		Total(in int, x *plan.Index, key []byte) (fsm.Total, error)
 	})
 	if !ok {
-		return fsm.Total{}, fsm.ErrGlance
+		return fsm.Total{}, fsm.ErrReadTooLarge
 	}
 	t, err := snapshot.Total(0, s.Index, key)
 	return t, cmp.Or(err, s.done())

@@ -48,7 +48,7 @@ func (x *execution) scanSorted(ctx context.Context) (err error) {
 	q, out := x.q, x.out
 	out.MaxBytes = x.responseBytes()
 	s := sortedScan{execution: x, skip: q.Skip}
-	if len(x.Walks) == 0 {
+	if len(x.Scans) == 0 {
 		err = s.readByID(ctx)
 	} else {
 		err = s.readIndex(ctx)
@@ -72,11 +72,11 @@ func (s *sortedScan) readIndex(ctx context.Context) error {
 	if s.ties = s.HasTies(s.q.Sort); s.ties && len(past) > 0 {
 		past, s.skip = s.EntryPart(past), 0
 	}
-	if s.Walks[0].Merged > 0 {
-		return s.mergeRanges(ctx, s.Behind(past))
+	if s.Scans[0].Merged > 0 {
+		return s.mergeRanges(ctx, s.RangesFrom(past))
 	}
-	for keys := s.Behind(past); len(keys) > 0; {
-		err := s.storage.Entries(0, s.Walks[0].Index, keys[0], s.Reverse, func(e fsm.IndexEntry) bool {
+	for keys := s.RangesFrom(past); len(keys) > 0; {
+		err := s.storage.Entries(0, s.Scans[0].Index, keys[0], s.Reverse, func(e fsm.IndexEntry) bool {
 			more = s.visit(ctx, &e)
 			return more && s.passed < stepsBeforeSeek
 		})
@@ -197,7 +197,7 @@ func (s *sortedScan) flush(ctx context.Context) bool {
 			return false
 		}
 		if s.q.Optimistic && s.q.NoBody && s.ran.Docs >= s.maxExamined()+uint64(MaxKeys) {
-			s.err = fsm.ErrGlance // a long skip is small only on entries
+			s.err = fsm.ErrReadTooLarge // a long skip is small only on entries
 			return false
 		}
 		var d api.Document

@@ -44,17 +44,17 @@ func (x *execution) scanByID(ctx context.Context) error {
 		candidates = append(candidates, candidate{ReadKey: k})
 	}
 	truncated := false
-	if len(x.Walks) > 0 {
+	if len(x.Scans) > 0 {
 		var err error
 		if candidates, truncated, err = x.candidates(ctx); err != nil || x.err != nil {
 			return err
 		}
 	}
-	if len(x.Walks) == 0 && x.q.Keys == nil {
+	if len(x.Scans) == 0 && x.q.Keys == nil {
 		return x.scanCollection(ctx)
 	}
 	if truncated && x.needsAllCandidates() {
-		return fsm.ErrGlance
+		return fsm.ErrReadTooLarge
 	}
 	if x.fetchesMany(candidates) && !x.useScanCache() {
 		return nil
@@ -69,7 +69,7 @@ func (x *execution) scanByID(ctx context.Context) error {
 		x.row.matches = skipsFilter && candidates[i].matches
 		if x.needsNoBody(&candidates[i]) {
 			x.row.matches = true
-			x.ran.Told++
+			x.ran.Covered++
 		} else if d, err = x.fetch(&candidates[i]); IsAbsent(err) {
 			continue
 		} else if err != nil {
@@ -82,7 +82,7 @@ func (x *execution) scanByID(ctx context.Context) error {
 	if truncated && !x.out.More {
 		x.out.More, x.out.After = true, candidates[len(candidates)-1].ID
 	}
-	x.out.Examined -= min(x.out.Examined, x.ran.Told)
+	x.out.Examined -= min(x.out.Examined, x.ran.Covered)
 	return nil
 }
 
@@ -104,12 +104,12 @@ func (x *execution) needsAllCandidates() bool {
 // scanCollection examines the documents after Request.After, in ID order.
 func (x *execution) scanCollection(ctx context.Context) error {
 	if x.outgrowsOptimistic() {
-		return fsm.ErrGlance
+		return fsm.ErrReadTooLarge
 	}
 	if !x.useScanCache() { // after an index scan that was abandoned
 		return nil
 	}
-	ask, _ := x.q.Filter.Ask()
+	ask, _ := x.q.Filter.Predicate()
 	more := true
 	for _, ids := range narrowIDs([]idRange{{x.q.After, "\xff"}}, &ask) {
 		if x.q.Sort == nil {
@@ -221,11 +221,11 @@ func (x *execution) scanEntries(ctx context.Context) error {
 		}
 		var d api.Document
 		covered := false
-		if x.Cover != nil && !x.Cover.Named() { // saves decoding the ID
+		if x.Cover != nil && !x.Cover.NeedsID() { // saves decoding the ID
 			d.Body, covered = x.Cover.Body(e.Key, e.Stored)
 		}
 		if covered {
-			x.ran.Told++
+			x.ran.Covered++
 		} else if d, x.err = x.fetch(&candidate{ReadKey: x.keyOf(&e), entry: e.Key, stored: e.Stored}); x.err != nil {
 			return false
 		}
@@ -233,22 +233,22 @@ func (x *execution) scanEntries(ctx context.Context) error {
 			d.ID = e.ID()
 			x.push(ctx, &d) // again, for an error that names the document
 		}
-		if x.q.Optimistic && x.q.Grouping != nil && x.ran.Told > x.maxExamined() {
-			x.err = fsm.ErrGlance
+		if x.q.Optimistic && x.q.Grouping != nil && x.ran.Covered > x.maxExamined() {
+			x.err = fsm.ErrReadTooLarge
 		}
 		return fits() && x.withinBudget()
 	}
 	var err error
 	if x.skipsEntries() {
-		err = x.walkDistinct(ctx, visit)
+		err = x.scanDistinct(ctx, visit)
 	} else {
-		err = x.walk(ctx, 0, visit)
+		err = x.scanIndex(ctx, 0, visit)
 	}
 	x.out.Examined = x.ran.Docs
 	if fits() || err != nil || x.err != nil {
 		return err
 	}
-	x.wasted, x.ran = x.spent(), plan.Ran{}
+	x.wasted, x.ran = x.spent(), plan.ExecStats{}
 	x.reset()
 	if x.EachValue && !x.forced {
 		x.useCollectionScan()
@@ -259,18 +259,18 @@ func (x *execution) scanEntries(ctx context.Context) error {
 // tooMany reports whether the entries read so far cost more than a collection scan.
 func (x *execution) tooMany() bool {
 	n := x.ran.All()
-	return !x.forced && (n/x.groups() > x.Most || x.Both && n > maxIntersected)
+	return !x.forced && (n/x.groups() > x.MaxEntries || x.Intersect && n > maxIntersected)
 }
 
 // scanIndex calls fn with the entries of one of the plan's index scans, until fn returns false or ctx ends.
-func (x *execution) walk(ctx context.Context, i int, fn func(fsm.IndexEntry) (more bool)) (err error) {
+func (x *execution) scanIndex(ctx context.Context, i int, fn func(fsm.IndexEntry) (more bool)) (err error) {
 	if len(x.ran.Entries) == 0 {
-		x.ran.Entries = make([]uint64, len(x.Walks))
+		x.ran.Entries = make([]uint64, len(x.Scans))
 	}
-	w, more := &x.Walks[i], true
+	w, more := &x.Scans[i], true
 	keys := w.Keys
-	if w.Index.Traits&index.Wild != 0 {
-		keys = append([]index.Range{index.PointOf(index.Any)}, keys...)
+	if w.Index.Traits&index.Overflow != 0 {
+		keys = append([]index.Range{index.PointOf(index.OverflowKey)}, keys...)
 	}
 	visit := func(e fsm.IndexEntry, inRange bool) bool {
 		x.ran.Entries[i]++
@@ -281,10 +281,10 @@ func (x *execution) walk(ctx context.Context, i int, fn func(fsm.IndexEntry) (mo
 		return more
 	}
 	if w.Dense {
-		return x.walkDense(w.Index, keys, visit)
+		return x.scanDense(w.Index, keys, visit)
 	}
 	if w.Inner != nil {
-		return x.walkInner(w, visit)
+		return x.skipScan(w, visit)
 	}
 	for n := 0; n < len(keys) && more && err == nil; n++ {
 		err = x.storage.Entries(0, w.Index, keys[n], false, func(e fsm.IndexEntry) bool { return visit(e, true) })
@@ -295,13 +295,13 @@ func (x *execution) walk(ctx context.Context, i int, fn func(fsm.IndexEntry) (mo
 // dependOnEmptyScans adds the indexes of the scans without keys to an optimistic read set. Conditions such as {n:
 // {$all: [1, 2]}} exclude each other only while no document has an array, and validation compares the traits of just
 // those indexes of which something was read.
-func (x *execution) dependOnEmptyWalks() error {
-	for i := range x.Walks {
-		w := &x.Walks[i]
+func (x *execution) dependOnEmptyScans() error {
+	for i := range x.Scans {
+		w := &x.Scans[i]
 		if len(w.Keys) > 0 || !x.q.Optimistic || mutant.On(mutant.EmptyWalkUnseen) {
 			continue
 		}
-		err := x.storage.Entries(0, w.Index, index.PointOf(index.Any), false, func(fsm.IndexEntry) bool { return false })
+		err := x.storage.Entries(0, w.Index, index.PointOf(index.OverflowKey), false, func(fsm.IndexEntry) bool { return false })
 		if err != nil {
 			return err
 		}
@@ -310,7 +310,7 @@ func (x *execution) dependOnEmptyWalks() error {
 }
 
 // scanDense reads many ranges in one pass, with the entries between them. It seeks only past a long gap.
-func (x *execution) walkDense(of *plan.Index, keys []index.Range, visit func(e fsm.IndexEntry, inRange bool) (more bool)) (err error) {
+func (x *execution) scanDense(of *plan.Index, keys []index.Range, visit func(e fsm.IndexEntry, inRange bool) (more bool)) (err error) {
 	for seek := true; seek && err == nil; {
 		seek = false
 		gap := uint64(0)
@@ -357,7 +357,7 @@ func (x *execution) fetch(c *candidate) (api.Document, error) {
 	}
 	if x.Cover != nil && x.Cover.Serves(c.ID) {
 		if body, ok := x.Cover.Body(c.entry, c.stored); ok {
-			x.ran.Told++
+			x.ran.Covered++
 			return api.Document{ID: c.ID, Body: body}, nil
 		}
 	}
@@ -382,7 +382,7 @@ func IsAbsent(err error) bool {
 
 // expectedCandidates is a quarter more than the statistics say, within the bounds of an optimistic read.
 func (x *execution) expectedCandidates() int {
-	if !x.Known || x.q.After != "" {
+	if !x.HasStats || x.q.After != "" {
 		return fewDocuments
 	}
 	return max(fewDocuments, int(min(1.25*x.Cost.Keys, 2*MaxKeys)))
@@ -400,24 +400,24 @@ func (x *execution) candidates(ctx context.Context) (all []candidate, truncated 
 		}
 	}
 	all = make([]candidate, 0, x.expectedCandidates())
-	for _, id := range x.Named {
+	for _, id := range x.ExtraIDs {
 		if id > x.q.After {
 			all = append(all, candidate{ReadKey: fsm.ReadKey{ID: id}, named: true})
 		}
 	}
 	var intersection, next map[string]bool
-	for i := range x.Walks {
-		if x.Both {
+	for i := range x.Scans {
+		if x.Intersect {
 			intersection, next = next, make(map[string]bool)
 		}
-		err := x.walk(ctx, i, func(e fsm.IndexEntry) bool {
+		err := x.scanIndex(ctx, i, func(e fsm.IndexEntry) bool {
 			c := candidate{ReadKey: x.keyOf(&e), matches: x.Decided && x.q.Sort == nil}
 			switch {
 			case x.tooMany() || !x.withinBudget():
 				return false
-			case c.ID <= x.q.After || x.Both && i > 0 && !intersection[c.ID]:
+			case c.ID <= x.q.After || x.Intersect && i > 0 && !intersection[c.ID]:
 				return true
-			case x.Both && i < len(x.Walks)-1:
+			case x.Intersect && i < len(x.Scans)-1:
 				if !mutant.On(mutant.PlanBothShort) || len(next) < x.q.First {
 					next[c.ID] = true
 				}
@@ -440,14 +440,14 @@ func (x *execution) candidates(ctx context.Context) (all []candidate, truncated 
 		}
 		if x.tooMany() {
 			if x.cache != nil {
-				x.cache.GiveUp(x.shape)
+				x.cache.Evict(x.shape)
 			}
-			x.abandoned, x.wasted, x.ran = strings.Join(x.Names(), ", "), x.spent(), plan.Ran{}
+			x.abandoned, x.wasted, x.ran = strings.Join(x.Names(), ", "), x.spent(), plan.ExecStats{}
 			x.useCollectionScan()
 			return nil, false, nil
 		}
 	}
 	compact()
-	x.ran.Named = uint64(len(all))
+	x.ran.Candidates = uint64(len(all))
 	return all, truncated, nil
 }

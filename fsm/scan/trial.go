@@ -19,13 +19,13 @@ var errOverLimit = errors.New("scan: the plan has reached its cost limit")
 const minProgress = 0.01
 
 // applyFeedback replaces the static plan if earlier executions have shown a better one.
-func (x *execution) applyLessons(shape uint64, question *plan.Question, indexes []plan.Index) {
+func (x *execution) applyFeedback(shape uint64, question *plan.Query, indexes []plan.Index) {
 	q, a := x.q, &x.q.Access
 	// Whether a query exceeds its budget must not depend on what was learned.
 	if a.Static || a.Hint != "" || a.Budget > 0 || q.Rank != nil || q.Inside != "" {
 		return
 	}
-	if x.learns = x.choice.Begin(x.cache, shape, question, indexes, &x.Plan); !x.learns || !x.choice.HasLesson() && q.Repeats == nil {
+	if x.learns = x.choice.Begin(x.cache, shape, question, indexes, &x.Plan); !x.learns || !x.choice.HasFeedback() && q.Repeats == nil {
 		return
 	}
 	var better *plan.Plan
@@ -48,7 +48,7 @@ func (x *execution) teaches() bool {
 
 // runLearning is run, with a probe before it and a trial after it if they are due.
 func (x *execution) runLearning(ctx context.Context) error {
-	hasLesson := x.choice.HasLesson()
+	hasLesson := x.choice.HasFeedback()
 	if hasLesson && x.probe(ctx) {
 		return nil
 	}
@@ -65,8 +65,8 @@ func (x *execution) runLearning(ctx context.Context) error {
 	if x.q.aggregates() {
 		results = float64(x.out.Count)
 	}
-	if x.choice.Ran(x.projected(), results/groups, groups) && x.hasTimeForTrial(ctx) {
-		x.tryRival(ctx)
+	if x.choice.RecordExecution(x.projected(), results/groups, groups) && x.hasTimeForTrial(ctx) {
+		x.tryChallenger(ctx)
 	}
 	return nil
 }
@@ -77,12 +77,12 @@ func (x *execution) probe(ctx context.Context) bool {
 	if p == nil {
 		return false
 	}
-	forget := x.untracked() // what was read before only served the planner
+	restore := x.untracked() // what was read before only served the planner
 	probe, ok := x.attempt(ctx, p, limit)
 	ok = ok && probe.progress() == 1
 	x.choice.Probed(ok)
 	if !ok {
-		forget()
+		restore()
 		x.charge(probe)
 		x.start = time.Now()
 		return false
@@ -97,8 +97,8 @@ func (x *execution) hasTimeForTrial(ctx context.Context) bool {
 	return !ok || time.Until(deadline) > 4*time.Duration(float64(time.Since(x.start))/x.progress())
 }
 
-func (x *execution) tryRival(ctx context.Context) {
-	p, limit := x.choice.Rival(x.out.More || x.out.Full())
+func (x *execution) tryChallenger(ctx context.Context) {
+	p, limit := x.choice.Challenger(x.out.More || x.out.Full())
 	if p == nil {
 		return
 	}
@@ -157,12 +157,12 @@ func (x *execution) progress() float64 {
 	}
 	var share float64
 	switch {
-	case len(x.Walks) == 0:
+	case len(x.Scans) == 0:
 		share = float64(x.ran.Docs) / float64(max(x.documents, 1))
 	case x.Ordered:
-		share = float64(x.ran.All()) / max(x.Walks[0].Rows, 1)
+		share = float64(x.ran.All()) / max(x.Scans[0].Rows, 1)
 	default:
-		share = float64(x.ran.Docs+x.ran.Told) / float64(max(x.named, 1))
+		share = float64(x.ran.Docs+x.ran.Covered) / float64(max(x.named, 1))
 	}
 	if stopsEarly {
 		share = max(share, float64(len(out.Matches))/float64(out.First))

@@ -60,7 +60,7 @@ func (x *execution) scanWindows(ctx context.Context, ids idRange, reverse bool) 
 		}
 		rest = idRange{}
 		if ids.has(next) {
-			window, rest = ids.cut(next, reverse)
+			window, rest = ids.split(next, reverse)
 		}
 		complete, err := x.scanWindow(ctx, window, size)
 		if !complete || err != nil {

@@ -60,7 +60,7 @@ func Spec(definition doc.Raw) (api.IndexSpec, error) {
 }
 
 // Ranges serves no filter: $search is a ranked find.
-func (*searchIndex) Ranges(*index.Index, []query.Ask) ([]index.Range, bool) { return nil, false }
+func (*searchIndex) Ranges(*index.Index, []query.Predicate) ([]index.Range, bool) { return nil, false }
 
 func (*searchIndex) Configure(x *index.Index) (index.Kind, error) {
 	spec := x.Spec()

@@ -41,7 +41,7 @@ const (
 )
 
 // Ranges serves no filter: $text is a ranked find.
-func (*textIndex) Ranges(*index.Index, []query.Ask) ([]index.Range, bool) { return nil, false }
+func (*textIndex) Ranges(*index.Index, []query.Predicate) ([]index.Range, bool) { return nil, false }
 
 func (*textIndex) Configure(x *index.Index) (index.Kind, error) {
 	spec := x.Spec()

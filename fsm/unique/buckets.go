@@ -50,7 +50,7 @@ func (s Span) InBucket(bucket uint8) Span {
 	return Span{prefix, prefix + s.After[len(s.Prefix):], prefix + s.Until[len(s.Prefix):]}
 }
 
-func (s *Set) spreadOf(h *Held) placement.SpreadValue {
+func (s *Set) spreadOf(h *Claim) placement.SpreadValue {
 	if x := s.index(h.Constraint); x != nil && len(x.Spread) > 0 {
 		return x.SpreadOf(ValueOf(h.Entry))
 	}
@@ -58,10 +58,10 @@ func (s *Set) spreadOf(h *Held) placement.SpreadValue {
 }
 
 // IsSpreading reports whether the entries of a value are changing their buckets.
-func (s *Set) IsSpreading(h Held) bool { return s.spreadOf(&h).Phase != placement.SpreadDone }
+func (s *Set) IsSpreading(h Claim) bool { return s.spreadOf(&h).Phase != placement.SpreadDone }
 
 // Added returns the entry that a write adds for a value.
-func (s *Set) Added(h Held) Held {
+func (s *Set) Added(h Claim) Claim {
 	v := s.spreadOf(&h)
 	if v.Phase == placement.SpreadAnnounced {
 		return h.inBuckets(v.Buckets / placement.SpreadFactor)
@@ -70,7 +70,7 @@ func (s *Set) Added(h Held) Held {
 }
 
 // AppendDeleted appends the entries that a write deletes for a value. During a spread, either of two may exist.
-func (s *Set) AppendDeleted(dst []Held, h Held) []Held {
+func (s *Set) AppendDeleted(dst []Claim, h Claim) []Claim {
 	v := s.spreadOf(&h)
 	current := h.inBuckets(v.Buckets)
 	if v.Phase == placement.SpreadDone || mutant.On(mutant.SpreadDeletesOnce) {
@@ -82,7 +82,7 @@ func (s *Set) AppendDeleted(dst []Held, h Held) []Held {
 	return append(dst, current)
 }
 
-func (h Held) inBuckets(buckets uint8) Held {
+func (h Claim) inBuckets(buckets uint8) Claim {
 	if buckets > 1 {
 		h.Entry = InBuckets(h.Entry, buckets)
 	}

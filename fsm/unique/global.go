@@ -58,7 +58,7 @@ func valuePrefix(x *placement.Index, first []byte) string {
 func restText(rest []byte) string { return hex.EncodeToString(rest[:min(len(rest), RestBytes)]) }
 
 // global appends a document's claims in a global index. Truncated keys may share an entry.
-func (s *Set) global(held []Held, constraint int, id string, body doc.Raw) []Held {
+func (s *Set) global(claims []Claim, constraint int, id string, body doc.Raw) []Claim {
 	x := s.index(constraint)
 	entries, _ := x.Keys().Entries(id, body)
 	isApart := x.GlobalAt != 0 && x.Keys().HasArrayInRest(id, body) && !mutant.On(mutant.GlobalArraysSorted)
@@ -68,12 +68,12 @@ func (s *Set) global(held []Held, constraint int, id string, body doc.Raw) []Hel
 		if !isApart {
 			rest = restText(entries[i].Rest)
 		}
-		h := Held{constraint, IndexEntries(x.ID), valuePrefix(x, entries[i].First) + rest + "." + document}
-		if last := len(held) - 1; last < 0 || held[last] != h {
-			held = append(held, h)
+		h := Claim{constraint, IndexEntries(x.ID), valuePrefix(x, entries[i].First) + rest + "." + document}
+		if last := len(claims) - 1; last < 0 || claims[last] != h {
+			claims = append(claims, h)
 		}
 	}
-	return held
+	return claims
 }
 
 // RestOf returns the keys of the other fields in the ID of an entry. ok is false if its document has arrays there.

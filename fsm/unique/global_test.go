@@ -86,7 +86,7 @@ func TestGlobalEntries(t *testing.T) {
 	set, _ := globalSet("a", "b")
 	one := func(id string, d doc.D) string {
 		held := set.Values(id, raw(t, d))
-		if len(held) != 1 || held[0].In != IndexEntries(7) || len(held[0].Entry) > api.MaxIDBytes {
+		if len(held) != 1 || held[0].Collection != IndexEntries(7) || len(held[0].Entry) > api.MaxIDBytes {
 			t.Fatalf("%v holds %+v", d, held)
 		}
 		return held[0].Entry

@@ -116,7 +116,7 @@ type Set struct {
 func SetOf(c *placement.Collection) *Set {
 	s := &Set{fields: c.Options.Unique, entries: Entries(c.ID)}
 	for i := range c.Indexes {
-		if x := &c.Indexes[i]; x.Holds() && x.Keys() != nil {
+		if x := &c.Indexes[i]; x.HasValueEntries() && x.Keys() != nil {
 			s.indexes = append(s.indexes, x)
 		}
 	}
@@ -166,16 +166,16 @@ func within(path, of string) bool {
 }
 
 // Claim is a document's value in one constraint, identified by its entry.
-type Held struct {
+type Claim struct {
 	Constraint int                    // position in the Set
-	In         placement.CollectionID // the collection that stores the entry
+	Collection placement.CollectionID // the collection that stores the entry
 	Entry      string                 // the entry's ID
 }
 
 // ReleaseBody returns the body of the operation that deletes the entry. For an index, it names the holder: while the
 // index is being built, the entry may be missing or belong to another document, and then nothing is deleted.
-func (h *Held) Give(holder string) doc.Raw {
-	if _, ofIndex := OfIndex(h.In); ofIndex {
+func (h *Claim) ReleaseBody(holder string) doc.Raw {
+	if _, ofIndex := OfIndex(h.Collection); ofIndex {
 		return Body(holder)
 	}
 	return nil
@@ -183,7 +183,7 @@ func (h *Held) Give(holder string) doc.Raw {
 
 // Acquires reports whether a write creates the entry of a claim. Until all groups know an index, writes only release
 // its entries.
-func (s *Set) Takes(h *Held) bool {
+func (s *Set) Acquires(h *Claim) bool {
 	x := s.index(h.Constraint)
 	if x != nil && !x.Spec.Unique && mutant.On(mutant.GlobalUntaken) {
 		return false
@@ -193,7 +193,7 @@ func (s *Set) Takes(h *Held) bool {
 
 // AcquireOp returns the operation that creates the entry of a claim. It is an insert for a unique value, whose entry
 // must not exist yet.
-func (s *Set) Take(h *Held) api.WriteOp {
+func (s *Set) AcquireOp(h *Claim) api.WriteOp {
 	if x := s.index(h.Constraint); x != nil && (!x.Spec.Unique || x.Dropped) {
 		return api.OpPut
 	}
@@ -202,7 +202,7 @@ func (s *Set) Take(h *Held) api.WriteOp {
 
 // AcquireBody returns the body of that operation. Several documents may share a value of a dropped unique index, so
 // its entry names no holder, and a query that still finds it has to read all groups.
-func (s *Set) TakenBody(h *Held, holder string) doc.Raw {
+func (s *Set) AcquireBody(h *Claim, holder string) doc.Raw {
 	if x := s.index(h.Constraint); x != nil && x.Spec.Unique && x.Dropped {
 		return doc.EmptyMap()
 	}
@@ -217,28 +217,28 @@ func EntryOf(key []byte) string {
 
 // Values returns the claims of a document, in the order of the constraints. A nil body means that the document does
 // not exist.
-func (s *Set) Values(id string, body doc.Raw) []Held {
+func (s *Set) Values(id string, body doc.Raw) []Claim {
 	if len(body) == 0 {
 		return nil
 	}
-	var held []Held
+	var claims []Claim
 	for i := range s.fields {
 		if entry, holds := s.entry(i, body); holds {
-			held = append(held, Held{i, s.entries, entry})
+			claims = append(claims, Claim{i, s.entries, entry})
 		}
 	}
 	var keys index.Keys
 	for i, x := range s.indexes {
 		if !x.Spec.Unique {
-			held = s.global(held, len(s.fields)+i, id, body)
+			claims = s.global(claims, len(s.fields)+i, id, body)
 			continue
 		}
 		x.Keys().Values(&keys, id, body)
 		for _, key := range keys.List() {
-			held = append(held, Held{len(s.fields) + i, IndexEntries(x.ID), EntryOf(key)})
+			claims = append(claims, Claim{len(s.fields) + i, IndexEntries(x.ID), EntryOf(key)})
 		}
 	}
-	return held
+	return claims
 }
 
 // A document's entries are written and deleted in one transaction, so their size is bounded. An entry takes about
@@ -251,9 +251,9 @@ const (
 // Check returns the reason why a document cannot be in a unique or global index, or "" if it can. Below Level5 an
 // index accepts only index.MaxKeys values of a document, because older nodes would not release more.
 func (s *Set) Check(id string, body doc.Raw, level placement.Level) string {
-	most := index.MaxKeys
+	limit := index.MaxKeys
 	if level >= placement.Level5 {
-		most = index.MaxValues
+		limit = index.MaxValues
 	}
 	var keys index.Keys
 	large := 0 // values in the indexes that have more than index.MaxKeys
@@ -264,8 +264,8 @@ func (s *Set) Check(id string, body doc.Raw, level placement.Level) string {
 			}
 			continue
 		}
-		if !x.Keys().Values(&keys, id, body) || len(keys.List()) > most {
-			return fmt.Sprintf("the document has more than %d values, or more than %d MiB of them, in the unique index %s", most, index.MaxValuesBytes>>20, x.Spec.Name)
+		if !x.Keys().Values(&keys, id, body) || len(keys.List()) > limit {
+			return fmt.Sprintf("the document has more than %d values, or more than %d MiB of them, in the unique index %s", limit, index.MaxValuesBytes>>20, x.Spec.Name)
 		}
 		if len(keys.List()) > index.MaxKeys {
 			large += len(keys.List())
@@ -324,7 +324,7 @@ func (s *Set) Text(constraint int, body doc.Raw) string {
 		if i > 0 {
 			b.WriteString(", ")
 		}
-		b.WriteString(cut(path, textField))
+		b.WriteString(truncate(path, textField))
 		b.WriteByte(' ')
 		if v, ok := doc.Get(body, path); ok {
 			b.WriteString(text(v))
@@ -344,12 +344,12 @@ func (s *Set) Text(constraint int, body doc.Raw) string {
 // text formats a value as JSON, or gives its type and size if it is too large for a message.
 func text(v doc.Raw) string {
 	if s, ok := v.Str(); ok {
-		return strconv.Quote(cut(s, textValue-2))
+		return strconv.Quote(truncate(s, textValue-2))
 	}
 	if len(v) > 4*textValue {
 		return fmt.Sprintf("(%s of %d bytes)", strings.TrimPrefix(strings.TrimPrefix(v.Kind().Phrase(), "a "), "an "), len(v))
 	}
-	return cut(v.String(), textValue)
+	return truncate(v.String(), textValue)
 }
 
 // Index returns the name of a constraint's index, for messages. It is empty for unique fields.
@@ -361,11 +361,11 @@ func (s *Set) Index(constraint int) string {
 }
 
 // truncate shortens a text to limit bytes, and marks the omission.
-func cut(s string, most int) string {
-	if len(s) <= most {
+func truncate(s string, limit int) string {
+	if len(s) <= limit {
 		return s
 	}
-	s = s[:most]
+	s = s[:limit]
 	for len(s) > 0 && !utf8.ValidString(s) {
 		s = s[:len(s)-1]
 	}

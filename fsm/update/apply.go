@@ -167,18 +167,18 @@ func (a *applier) setHead(head, was, is int, isMap bool) {
 type field struct {
 	name   []byte
 	lo, hi int
-	met    bool // the object has the field
+	exists bool // the object has the field
 }
 
 // fields appends the fields of an object that the actions lo..hi change, sorted by name.
-func (a *applier) fields(room []field, lo, hi, off int) []field {
+func (a *applier) fields(buf []field, lo, hi, off int) []field {
 	for lo < hi {
 		part := name(a.u.actions[lo].path, off)
 		next := a.group(lo, hi, off, part)
-		room = append(room, field{name: part, lo: lo, hi: next})
+		buf = append(buf, field{name: part, lo: lo, hi: next})
 		lo = next
 	}
-	return room
+	return buf
 }
 
 // few is the number of fields up to which a linear search is used.
@@ -232,7 +232,7 @@ func (a *applier) mapping(lo, hi, off int, old doc.Raw, depth int, inArray bool)
 			continue
 		}
 		f := &fields[i]
-		f.met = true
+		f.exists = true
 		left--
 		a.dst = append(a.dst, old[copied:it.Start()]...)
 		copied = it.End()
@@ -244,7 +244,7 @@ func (a *applier) mapping(lo, hi, off int, old doc.Raw, depth int, inArray bool)
 	}
 	a.dst = append(a.dst, old[copied:]...)
 	for _, f := range fields {
-		if f.met {
+		if f.exists {
 			continue
 		}
 		added, err := a.writeField(f, off, nil, depth, inArray)

@@ -47,7 +47,7 @@ func decimalOf(v doc.Raw) doc.Decimal {
 }
 
 // decompose splits a decimal into sign, digits and exponent. ok is false for an infinity or NaN.
-func take(d doc.Decimal) (f finite, ok bool) {
+func decompose(d doc.Decimal) (f finite, ok bool) {
 	hi, lo := d.Bits()
 	if hi&decimalInfinity == decimalInfinity {
 		return finite{}, false
@@ -76,8 +76,8 @@ func infinity(negative bool) doc.Decimal {
 }
 
 func addDecimals(a, b doc.Decimal) doc.Decimal {
-	x, xFinite := take(a)
-	y, yFinite := take(b)
+	x, xFinite := decompose(a)
+	y, yFinite := decompose(b)
 	switch {
 	case isDecimalNaN(a) || isDecimalNaN(b) || !xFinite && !yFinite && negative(a) != negative(b):
 		return doc.DecimalFromBits(decimalNaN, 0)
@@ -114,8 +114,8 @@ func addDecimals(a, b doc.Decimal) doc.Decimal {
 }
 
 func multiplyDecimals(a, b doc.Decimal) doc.Decimal {
-	x, xFinite := take(a)
-	y, yFinite := take(b)
+	x, xFinite := decompose(a)
+	y, yFinite := decompose(b)
 	sign := negative(a) != negative(b)
 	switch {
 	case isDecimalNaN(a) || isDecimalNaN(b) || !xFinite && b.IsZero() || !yFinite && a.IsZero():

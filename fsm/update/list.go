@@ -370,11 +370,11 @@ func (a *applier) pushSorted(spec *pushSpec, old doc.Raw) {
 	was, added := old.Len(), spec.count()
 	at := spec.at(was)
 	olds := contents(old)
-	behind := skipValues(olds, at)
+	after := skipValues(olds, at)
 	values := make([]byte, 0, len(olds)+len(spec.values))
-	values = append(values, olds[:len(olds)-len(behind)]...)
+	values = append(values, olds[:len(olds)-len(after)]...)
 	values = append(values, spec.encoded()...)
-	values = append(values, behind...)
+	values = append(values, after...)
 
 	elements := make([]sortElement, 0, was+added)
 	var keys []byte

@@ -153,9 +153,9 @@ func (u *Update) storedPath(op operator, path []byte) ([]byte, error) {
 		return nil, bad(op.String(), string(path), `fields beginning with "_" are kept by the database and cannot be changed`)
 	case string(first) == doc.FieldID:
 		return nil, bad(op.String(), string(path), "a document's ID cannot be changed")
-	case kept(first):
+	case isSystemField(first):
 		return nil, bad(op.String(), string(path), "the database keeps this field; a field of the document's own that has this name is written %s", quote("$"+string(first)))
-	case u.form >= doc.Form2 && path[0] == '$' && kept(first[1:]):
+	case u.form >= doc.Form2 && path[0] == '$' && isSystemField(first[1:]):
 		path = path[1:]
 	}
 	written := shown(path)

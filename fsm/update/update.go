@@ -51,7 +51,7 @@ func (e *Error) Error() string {
 
 // shown returns a stored path as users write it.
 func shown(path []byte) string {
-	if first := name(path, 0); kept(first) {
+	if first := name(path, 0); isSystemField(first) {
 		return "$" + string(path)
 	}
 	return string(path)
@@ -59,7 +59,7 @@ func shown(path []byte) string {
 
 // isSystemField reports whether a name is that of a system field other than _id. A document's own field of that name
 // is written and shown with a "$" prefix.
-func kept(name []byte) bool {
+func isSystemField(name []byte) bool {
 	return string(name) == doc.FieldVersion || string(name) == doc.FieldCreatedAt || string(name) == doc.FieldUpdatedAt
 }
 

@@ -152,7 +152,7 @@ func (*definition) Configure(x *index.Index) (index.Kind, error) {
 func (d *definition) Reads(x *index.Index) []string { return append(x.Names(), d.filters...) }
 
 // Ranges implements plan.Kind. The index serves no filter.
-func (*definition) Ranges(*index.Index, []query.Ask) ([]index.Range, bool) { return nil, false }
+func (*definition) Ranges(*index.Index, []query.Predicate) ([]index.Range, bool) { return nil, false }
 
 // valueAt follows a path through objects. It returns nil for a missing field and for null, and an array that is in the way.
 func valueAt(v doc.Raw, path string) (value doc.Raw, blocked bool) {
@@ -184,7 +184,7 @@ func (d *definition) holders(f *field, body doc.Raw, fn func(holder doc.Raw, pat
 }
 
 // read returns the vector at a path, in the memory of buf. It returns nil if there is none.
-func (f *field) read(room []float32, holder doc.Raw, path string) ([]float32, error) {
+func (f *field) read(buf []float32, holder doc.Raw, path string) ([]float32, error) {
 	value, blocked := valueAt(holder, path)
 	if blocked {
 		return nil, errors.New("lies in an array (name that array as the index's nestedRoot)")
@@ -192,12 +192,12 @@ func (f *field) read(room []float32, holder doc.Raw, path string) ([]float32, er
 	if value == nil || f.version3 && isEmpty(value) {
 		return nil, nil
 	}
-	return f.parse(room, value)
+	return f.parse(buf, value)
 }
 
 // parse reads a vector that fits the field.
-func (f *field) parse(room []float32, value doc.Raw) ([]float32, error) {
-	v, err := appendVector(slices.Grow(room[:0], f.dimensions), value, f.version3)
+func (f *field) parse(buf []float32, value doc.Raw) ([]float32, error) {
+	v, err := appendVector(slices.Grow(buf[:0], f.dimensions), value, f.version3)
 	switch {
 	case err != nil:
 		return nil, err

@@ -47,10 +47,10 @@ func (r *ranker) Score(d *api.Document, h *scan.Hit) (ok bool, err error) {
 	if ok, err := matches(r.parentFilter, parent, meta); !ok {
 		return false, err
 	}
-	var room [1024]float32
+	var buf [1024]float32
 	found, sum, best := 0, 0.0, math.Inf(-1)
 	r.definition.holders(r.field, d.Body, func(holder doc.Raw, path string) {
-		v, _ := r.field.read(room[:0], holder, path) // the commit rejects a transaction's own write that does not fit
+		v, _ := r.field.read(buf[:0], holder, path) // the commit rejects a transaction's own write that does not fit
 		if r.field.nested {
 			holder = withValue(doc.EmptyMap(), r.definition.nestedRoot, holder)
 		}

@@ -26,9 +26,9 @@ type Spare struct {
 
 	wake chan struct{} // capacity 1; see Released
 
-	mu    sync.Mutex
-	have  int    // guarded by mu; existing pieces, named 0 … have-1
-	given uint64 // guarded by mu; how often a piece was released
+	mu       sync.Mutex
+	have     int    // guarded by mu; existing pieces, named 0 … have-1
+	releases uint64 // guarded by mu; how often a piece was released
 }
 
 // OpenSpare finds the pieces in dir, which need not exist. Refill creates the missing ones, up to a total of bytes.
@@ -54,7 +54,7 @@ func OpenSpare(fs FS, dir string, bytes uint64) (*Spare, error) {
 func pieceName(i int) string { return fmt.Sprintf("%02d", i) }
 
 // IsComplete reports whether no piece was released since the last successful Refill.
-func (s *Spare) Whole() bool {
+func (s *Spare) IsComplete() bool {
 	if s == nil {
 		return true
 	}
@@ -64,7 +64,7 @@ func (s *Spare) Whole() bool {
 }
 
 // Released returns a channel that signals when a piece was released, which means that the disk is full.
-func (s *Spare) Given() <-chan struct{} {
+func (s *Spare) Released() <-chan struct{} {
 	if s == nil {
 		return nil
 	}
@@ -127,10 +127,10 @@ func (s *Spare) Retry(op func() error) error {
 	}
 	for {
 		s.mu.Lock()
-		given := s.given
+		releases := s.releases
 		s.mu.Unlock()
 		err := op()
-		if !NoSpace(err) || !s.give(given) {
+		if !NoSpace(err) || !s.release(releases) {
 			return err
 		}
 	}
@@ -138,10 +138,10 @@ func (s *Spare) Retry(op func() error) error {
 
 // release deletes a piece, unless another goroutine has done so since the caller read s.releases. It reports whether
 // a retry may succeed.
-func (s *Spare) give(given uint64) bool {
+func (s *Spare) release(releases uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.given != given {
+	if s.releases != releases {
 		return true
 	}
 	if s.have == 0 {
@@ -151,7 +151,7 @@ func (s *Spare) give(given uint64) bool {
 		return false
 	}
 	s.have--
-	s.given++
+	s.releases++
 	select {
 	case s.wake <- struct{}{}:
 	default:

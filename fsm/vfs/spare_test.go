@@ -68,10 +68,10 @@ func TestSpare(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if s.Whole() || s.Missing() != 16<<20 {
-			t.Errorf("%v: new: %v, %d missing", lack, s.Whole(), s.Missing())
+		if s.IsComplete() || s.Missing() != 16<<20 {
+			t.Errorf("%v: new: %v, %d missing", lack, s.IsComplete(), s.Missing())
 		}
-		if err := s.Refill(); err != nil || !s.Whole() || s.Missing() != 0 {
+		if err := s.Refill(); err != nil || !s.IsComplete() || s.Missing() != 0 {
 			t.Fatalf("%v: refilled: %v, %d missing", lack, err, s.Missing())
 		}
 		disk.mu.Lock()
@@ -90,11 +90,11 @@ func TestSpare(t *testing.T) {
 			t.Errorf("%v: %d files were written, then %v", lack, written, err)
 		}
 		select {
-		case <-s.Given():
+		case <-s.Released():
 		default:
 			t.Errorf("%v: nobody was told", lack)
 		}
-		if err := s.Refill(); !NoSpace(err) || s.Whole() {
+		if err := s.Refill(); !NoSpace(err) || s.IsComplete() {
 			t.Errorf("%v: refilled on a full disk: %v", lack, err)
 		}
 		// What is left is found again.
@@ -115,7 +115,7 @@ func TestSpareKeepsErrors(t *testing.T) {
 	var none *Spare
 	tries := 0
 	op := func() error { tries++; return os.ErrPermission }
-	if err := none.Retry(op); !errors.Is(err, os.ErrPermission) || tries != 1 || !none.Whole() {
+	if err := none.Retry(op); !errors.Is(err, os.ErrPermission) || tries != 1 || !none.IsComplete() {
 		t.Errorf("%v after %d tries", err, tries)
 	}
 }

@@ -12,45 +12,45 @@ import (
 // Options configure a Balancer or a Grower. Zero values select the production defaults.
 type Options struct {
 	// Interval is how often reports are collected. Zero means 5s.
-	Every time.Duration
+	Interval time.Duration
 	// Window is the period over which loads are measured. Too short mistakes noise for load; too long reacts late.
 	// Zero means 30s.
 	Window time.Duration
 	// BusyRate is the reads and writes per second of an average shard group at which requests get their full weight.
 	// Below it, moves cost more than they gain. Zero means 50.
-	Busy float64
+	BusyRate float64
 	// Documents and Bytes are the sizes of an average shard group at which stored data gets its full weight. Zero
 	// means 100,000 and 256 MiB.
 	Documents, Bytes float64
 	// MinImbalance is the imbalance below which no partition moves. MinGain is the reduction of the imbalance that a
 	// proposal must predict. Zero means 0.15 and 0.08.
-	Uneven, Better float64
+	MinImbalance, MinGain float64
 	// TargetImbalance is the imbalance at which a proposal adds no more moves. Zero means 0.04.
-	Aim float64
+	TargetImbalance float64
 	// MaxMoves bounds the moves of one proposal. It also limits the rate of moves, because the next proposal waits
 	// for this one's verdict. Zero means 64.
 	MaxMoves int
 	// UndoBackoff is how long a move that was undone is not proposed again. Zero means 24h.
-	Regret time.Duration
+	UndoBackoff time.Duration
 	// LeaderCooldown is the minimum time between two changes of the preferred leaders. Zero means 1m.
-	LeadersRest time.Duration
+	LeaderCooldown time.Duration
 	// GroupBytes is the size of an average shard group at which a Grower doubles their number. Smaller groups
 	// are rebuilt sooner, and more transactions span several. Zero means 16 GiB.
 	GroupBytes float64
 }
 
 func (o Options) withDefaults() Options {
-	set(&o.Every, 5*time.Second)
+	set(&o.Interval, 5*time.Second)
 	set(&o.Window, 30*time.Second)
-	set(&o.Busy, 50)
+	set(&o.BusyRate, 50)
 	set(&o.Documents, 100_000)
 	set(&o.Bytes, 256<<20)
-	set(&o.Uneven, 0.15)
-	set(&o.Better, 0.08)
-	set(&o.Aim, 0.04)
+	set(&o.MinImbalance, 0.15)
+	set(&o.MinGain, 0.08)
+	set(&o.TargetImbalance, 0.04)
 	set(&o.MaxMoves, 64)
-	set(&o.Regret, 24*time.Hour)
-	set(&o.LeadersRest, time.Minute)
+	set(&o.UndoBackoff, 24*time.Hour)
+	set(&o.LeaderCooldown, time.Minute)
 	set(&o.GroupBytes, 16<<30)
 	return o
 }
@@ -89,43 +89,43 @@ type Balancer struct {
 	meter *Meter // nil: nothing is measured
 	Hours Hours  // the history of the locations that requests came from
 
-	epoch  placement.Epoch
-	moved  time.Time // when the epoch last changed, or a move was last in progress
-	led    time.Time // when a change of leaders was last proposed
-	wanted time.Time // since when moves have seemed worthwhile; zero: they do not
-	uneven float64   // at the last comparison
+	epoch           placement.Epoch
+	moved           time.Time // when the epoch last changed, or a move was last in progress
+	leadersChanged  time.Time // when a change of leaders was last proposed
+	imbalancedSince time.Time // since when moves have seemed worthwhile; zero: they do not
+	imbalance       float64   // at the last comparison
 }
 
 // New returns a Balancer without measurements.
 func New(o Options) *Balancer { return &Balancer{o: o.withDefaults()} }
 
 // Interval returns the time between two calls of Step.
-func (b *Balancer) Every() time.Duration { return b.o.Every }
+func (b *Balancer) Interval() time.Duration { return b.o.Interval }
 
 // Enabled reports whether loads must be measured, because the balancer is not off or leaders follow the load.
-func Wanted(v *placement.View) bool {
+func Enabled(v *placement.View) bool {
 	return v.Ready && v.Level >= placement.Level3 && (v.Balance.Mode != api.BalanceOff || v.Leaders == api.LeadersAuto)
 }
 
 // Step processes one round of reports. It returns the command to propose to the placement group, or nil, and the
 // status for operators. clock is the wall clock time. now is used only to measure durations.
 func (b *Balancer) Step(now, clock time.Time, v *placement.View, reports []*Report) (*placement.Command, api.BalancerInfo) {
-	if !Wanted(v) {
-		b.meter, b.wanted = nil, time.Time{}
+	if !Enabled(v) {
+		b.meter, b.imbalancedSince = nil, time.Time{}
 		return nil, api.BalancerInfo{}
 	}
 	if b.meter == nil || len(b.meter.sizes) != int(v.Partitions()) {
 		b.meter, b.moved = NewMeter(int(v.Partitions()), b.o.Window), now
 	}
-	b.meter.Take(now, reports)
-	b.Hours.note(clock, b.meter)
+	b.meter.Add(now, reports)
+	b.Hours.observe(clock, b.meter)
 	loads := b.meter.Loads()
 	info := api.BalancerInfo{Measuring: true, Groups: groupLoads(v, loads), Hot: b.hot(v, loads)}
 	if len(v.Moves) > 0 || v.Epoch != b.epoch {
 		b.epoch, b.moved = v.Epoch, now
 	}
 	command, state, would := b.decide(now, clock, v, loads)
-	info.State, info.Uneven = state, uint32(thousandths(b.uneven))
+	info.State, info.Uneven = state, uint32(thousandths(b.imbalance))
 	follows := would != nil && would.What == placement.ProposeLeaders.String() && v.Leaders == api.LeadersAuto
 	if would != nil && v.Balance.Mode == api.BalanceDryRun && !follows {
 		info.Would, command = []api.ProposalInfo{*would}, nil
@@ -133,9 +133,9 @@ func (b *Balancer) Step(now, clock time.Time, v *placement.View, reports []*Repo
 	switch {
 	case command == nil || command.Rebalance == nil:
 	case command.Rebalance.Do.SetLeaders != nil:
-		b.led = now
+		b.leadersChanged = now
 	case command.Rebalance.Do.StartMoves != nil:
-		b.wanted = time.Time{}
+		b.imbalancedSince = time.Time{}
 	}
 	return command, info
 }
@@ -150,7 +150,7 @@ func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load)
 		return nil, "waiting for replica changes", nil
 	case len(v.Ending) > 0 && slices.ContainsFunc(v.Owners, func(g placement.GroupID) bool { return slices.Contains(v.Ending, g) }):
 		return nil, "waiting for a shard group that is being removed and still has partitions (idb cluster move)", nil
-	case !b.meter.Led():
+	case !b.meter.HasAllSizes():
 		return nil, "waiting for some shard groups to report their partition sizes", nil
 	case !b.meter.Full():
 		return nil, "measures loads", nil
@@ -161,7 +161,7 @@ func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load)
 		info.Number = 0
 		return &placement.Command{Rebalance: &placement.Rebalance{Epoch: v.Epoch, Proposal: p, Do: do}}, "proposes: " + p.Reason, &info
 	}
-	if now.Sub(b.led) >= b.o.LeadersRest || b.led.IsZero() {
+	if now.Sub(b.leadersChanged) >= b.o.LeaderCooldown || b.leadersChanged.IsZero() {
 		if preferred, why := b.leaders(clock, v); why != "" {
 			return propose(placement.Proposal{What: placement.ProposeLeaders, Reason: why, Verdict: placement.Done},
 				placement.Command{SetLeaders: &placement.SetLeaders{Leaders: v.Leaders, Preferred: preferred, Region: v.LeaderRegion}})
@@ -170,30 +170,30 @@ func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load)
 	if v.Balance.Mode == api.BalanceOff {
 		return nil, "only leaders follow the load; partitions stay (idb cluster balance)", nil
 	}
-	x, requests := newProblem(&b.o, v.Staying(), v.Owners, loads)
+	x, requests := newProblem(&b.o, v.RemainingGroups(), v.Owners, loads)
 	if c, open := b.judge(now, v, x, requests); c != nil || open {
 		return c, "measuring the effect of the last proposal", nil
 	}
-	if plan, why := v.PlanEven(); plan != nil {
+	if plan, why := v.PlanReplicaMove(); plan != nil {
 		return propose(placement.Proposal{What: placement.ProposeReplicas, Reason: why, Verdict: placement.Done}, placement.Command{Arrange: plan})
 	}
-	_, before := x.uneven()
-	b.uneven = before
+	_, before := x.imbalance()
+	b.imbalance = before
 	why := x.reason()
-	if before < b.o.Uneven || v.BuildsValues() {
-		b.wanted = time.Time{}
+	if before < b.o.MinImbalance || v.BuildsValueIndex() {
+		b.imbalancedSince = time.Time{}
 		return nil, fmt.Sprintf("the shard groups are balanced: %s", why), nil
 	}
-	moves := x.solve(&b.o, loads, b.regrets(clock, v))
-	_, after := x.uneven()
-	if before-after < b.o.Better {
-		b.wanted = time.Time{}
+	moves := x.solve(&b.o, loads, b.bannedMoves(clock, v))
+	_, after := x.imbalance()
+	if before-after < b.o.MinGain {
+		b.imbalancedSince = time.Time{}
 		return nil, fmt.Sprintf("no moves would help: %s", why), nil
 	}
-	if b.wanted.IsZero() {
-		b.wanted = now
+	if b.imbalancedSince.IsZero() {
+		b.imbalancedSince = now
 	}
-	if now.Sub(b.wanted) < b.o.Window { // the imbalance has not lasted a whole window yet
+	if now.Sub(b.imbalancedSince) < b.o.Window { // the imbalance has not lasted a whole window yet
 		return nil, fmt.Sprintf("checking whether the imbalance persists: %s", why), nil
 	}
 	start := &placement.StartMoves{}
@@ -219,7 +219,7 @@ func (b *Balancer) judge(now time.Time, v *placement.View, x *problem, requests 
 		return nil, true
 	}
 	p := &v.Balance.Proposals[i]
-	_, is := x.uneven()
+	_, is := x.imbalance()
 	without := *x
 	without.owner = slices.Clone(x.owner)
 	for _, m := range p.Moves {
@@ -228,8 +228,8 @@ func (b *Balancer) judge(now time.Time, v *placement.View, x *problem, requests 
 			without.owner[m.Partition] = from
 		}
 	}
-	without.place()
-	_, was := without.uneven()
+	without.sumLoads()
+	_, was := without.imbalance()
 	verdict := placement.Judge{Number: p.Number, Verdict: placement.Undone, Gained: int64(thousandths(was)) - int64(thousandths(is))}
 	switch {
 	case 4*verdict.Gained >= int64(p.Before)-int64(p.Predicted):
@@ -243,11 +243,11 @@ func (b *Balancer) judge(now time.Time, v *placement.View, x *problem, requests 
 }
 
 // bannedMoves returns a predicate for the moves that were undone within Options.UndoBackoff.
-func (b *Balancer) regrets(clock time.Time, v *placement.View) func(placement.PartitionID, placement.GroupID) bool {
+func (b *Balancer) bannedMoves(clock time.Time, v *placement.View) func(placement.PartitionID, placement.GroupID) bool {
 	bad := map[placement.MoveOrder]bool{}
 	for i := range v.Balance.Proposals {
 		p := &v.Balance.Proposals[i]
-		if p.Verdict == placement.Undone && clock.Sub(time.UnixMilli(int64(p.At))) < b.o.Regret {
+		if p.Verdict == placement.Undone && clock.Sub(time.UnixMilli(int64(p.At))) < b.o.UndoBackoff {
 			for _, m := range p.Moves {
 				bad[placement.MoveOrder{Partition: m.Partition, To: m.To}] = true
 			}
@@ -284,8 +284,8 @@ func (b *Balancer) hot(v *placement.View, loads []Load) (out []api.HotDocument) 
 		of[g] += loads[p].Reads + loads[p].Writes
 		all += loads[p].Reads + loads[p].Writes
 	}
-	mean := all / float64(len(v.Staying()))
-	if mean < b.o.Busy/2 {
+	mean := all / float64(len(v.RemainingGroups()))
+	if mean < b.o.BusyRate/2 {
 		return nil
 	}
 	hot, rates := b.meter.hot()

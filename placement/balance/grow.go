@@ -21,8 +21,8 @@ const (
 type Grower struct {
 	o Options
 
-	applied map[placement.GroupID]applySample
-	wanted  time.Time // since when the cluster has needed more groups; zero: it does not
+	applied     map[placement.GroupID]applySample
+	neededSince time.Time // since when the cluster has needed more groups; zero: it does not
 }
 
 // applySample is what a node has last reported of a group's Apply.
@@ -43,18 +43,18 @@ func (g *Grower) Step(now time.Time, v *placement.View, reports []*Report) (*pla
 		groups = placement.EvenGroups(groups, int(v.Partitions()))
 	}
 	if !v.AutoGroups || groups <= len(v.Groups) || !isSettled(v) {
-		g.wanted = time.Time{}
+		g.neededSince = time.Time{}
 		return nil, ""
 	}
-	if g.wanted.IsZero() {
-		g.wanted = now
+	if g.neededSince.IsZero() {
+		g.neededSince = now
 	}
 	up := map[placement.NodeID]bool{}
 	for _, r := range reports {
 		up[r.Node] = true
 	}
 	isDown := func(n placement.Node) bool { return !up[n.ID] }
-	if now.Sub(g.wanted) < g.o.Window || slices.ContainsFunc(v.Usable(), isDown) {
+	if now.Sub(g.neededSince) < g.o.Window || slices.ContainsFunc(v.Usable(), isDown) {
 		return nil, ""
 	}
 	plan, err := v.PlanResize(groups, up)
@@ -67,7 +67,7 @@ func (g *Grower) Step(now time.Time, v *placement.View, reports []*Report) (*pla
 // isSettled reports whether nothing is in progress that moves would wait for, or interfere with.
 func isSettled(v *placement.View) bool {
 	changes := func(r placement.ReplicaState) bool { return r.Joining || r.Leaving }
-	return len(v.Moves) == 0 && len(v.Ending) == 0 && !slices.ContainsFunc(v.Replicas, changes) && !v.BuildsValues()
+	return len(v.Moves) == 0 && len(v.Ending) == 0 && !slices.ContainsFunc(v.Replicas, changes) && !v.BuildsValueIndex()
 }
 
 // needed returns how many groups the cluster should have at least, and why.

@@ -20,8 +20,8 @@ import (
 // A partition uses the weekly predictor only if that would have put its leader nearer during the last recorded week,
 // because not every workload has a weekly pattern.
 type Hours struct {
-	places []string
-	list   []hour // oldest first; hours without data are omitted
+	locations []string
+	list      []hour // oldest first; hours without data are omitted
 
 	now     int64      // the hour that is being counted
 	running [][]uint64 // the Meter's counters at the last call of observe
@@ -42,25 +42,25 @@ const (
 	keepHours = 3*week + 1
 	// The weekly predictor is used if it was compared on at least minHours, and its cost was below maxCostRatio times
 	// that of the recent one.
-	leastHours = 24
-	muchBetter = 0.95
+	minHours     = 24
+	maxCostRatio = 0.95
 	// maxHourly bounds the partitions in the record of an hour. Those with the most requests are kept.
 	maxHourly = 4096
 	// maxKnownLocations bounds the locations of all hours together.
-	maxKnownPlaces = 4 * MaxPlaces
+	maxKnownLocations = 4 * MaxLocations
 )
 
 func hourOf(clock time.Time) int64 { return clock.Unix() / 3600 }
 
 // observe adds the requests that the meter has counted since the last call.
-func (h *Hours) note(clock time.Time, m *Meter) {
+func (h *Hours) observe(clock time.Time, m *Meter) {
 	at := hourOf(clock)
 	if at != h.now || h.running == nil {
 		h.end(at)
 	}
-	for i, name := range m.places {
-		to := h.place(name)
-		if to >= maxKnownPlaces {
+	for i, name := range m.locations {
+		to := h.locationIndex(name)
+		if to >= maxKnownLocations {
 			continue // the nodes' labels have changed too often
 		}
 		for len(h.running) <= i {
@@ -70,19 +70,19 @@ func (h *Hours) note(clock time.Time, m *Meter) {
 			h.count = append(h.count, make([]float64, len(m.sizes)))
 		}
 		for p, n := range m.from[i] {
-			h.count[to][p] += float64(less(n, h.running[i][p]))
+			h.count[to][p] += float64(saturatingSub(n, h.running[i][p]))
 			h.running[i][p] = n
 		}
 	}
 }
 
-func (h *Hours) place(name string) int {
-	i := slices.Index(h.places, name)
-	if i < 0 && len(h.places) == maxKnownPlaces {
-		return maxKnownPlaces
+func (h *Hours) locationIndex(name string) int {
+	i := slices.Index(h.locations, name)
+	if i < 0 && len(h.locations) == maxKnownLocations {
+		return maxKnownLocations
 	}
 	if i < 0 {
-		i, h.places = len(h.places), append(h.places, name)
+		i, h.locations = len(h.locations), append(h.locations, name)
 	}
 	return i
 }
@@ -108,7 +108,7 @@ func (h *Hours) current() hour {
 			}
 			id := placement.PartitionID(p)
 			if x.from[id] == nil {
-				x.from[id] = make([]float64, len(h.places))
+				x.from[id] = make([]float64, len(h.locations))
 			}
 			x.from[id][i] = n
 		}
@@ -142,7 +142,7 @@ func (h *Hours) seasonal(p placement.PartitionID, at int64) []float64 {
 	weeks := 0.0
 	for t := at - week; t > at-keepHours; t -= week {
 		if x := h.find(t); x != nil && x.from[p] != nil {
-			sum = plus(sum, x.from[p], 1, len(h.places))
+			sum = plus(sum, x.from[p], 1, len(h.locations))
 			weeks++
 		}
 	}
@@ -152,9 +152,9 @@ func (h *Hours) seasonal(p placement.PartitionID, at int64) []float64 {
 	return sum
 }
 
-func plus(sum, n []float64, times float64, places int) []float64 {
+func plus(sum, n []float64, times float64, locations int) []float64 {
 	if sum == nil {
-		sum = make([]float64, places)
+		sum = make([]float64, locations)
 	}
 	for i := range n {
 		sum[i] += times * n[i]
@@ -163,20 +163,20 @@ func plus(sum, n []float64, times float64, places int) []float64 {
 }
 
 // Predict returns the requests that each partition is expected to get from each location in the coming hour.
-func (h *Hours) Likely(clock time.Time) (places []string, likely map[placement.PartitionID][]float64) {
+func (h *Hours) Predict(clock time.Time) (locations []string, predicted map[placement.PartitionID][]float64) {
 	at := hourOf(clock)
 	if h.weeklyAt != at {
 		h.weeklyAt, h.weekly = at, h.compare()
 	}
-	likely = map[placement.PartitionID][]float64{}
+	predicted = map[placement.PartitionID][]float64{}
 	// The last hour is the elapsed part of this one, plus the missing fraction of the previous one.
 	for p, n := range h.current().from {
-		likely[p] = plus(nil, n, 1, len(h.places))
+		predicted[p] = plus(nil, n, 1, len(h.locations))
 	}
 	if x := h.find(at - 1); x != nil {
 		left := 1 - float64(clock.Unix()%3600)/3600
 		for p, n := range x.from {
-			likely[p] = plus(likely[p], n, left, len(h.places))
+			predicted[p] = plus(predicted[p], n, left, len(h.locations))
 		}
 	}
 	for p, yes := range h.weekly {
@@ -184,15 +184,15 @@ func (h *Hours) Likely(clock time.Time) (places []string, likely map[placement.P
 			continue
 		}
 		if n := h.seasonal(placement.PartitionID(p), at); n != nil {
-			likely[placement.PartitionID(p)] = n
+			predicted[placement.PartitionID(p)] = n
 		}
 	}
-	return h.places, likely
+	return h.locations, predicted
 }
 
 // compare reports for each partition whether the weekly predictor would have been better in the last recorded week.
 func (h *Hours) compare() []bool {
-	if len(h.list) < leastHours+1 {
+	if len(h.list) < minHours+1 {
 		return nil
 	}
 	type costs struct{ last, weekly, hours float64 }
@@ -216,13 +216,13 @@ func (h *Hours) compare() []bool {
 				largest = max(largest, p)
 			}
 			c.hours++
-			c.last += cost(h.places, n, best(h.places, last))
-			c.weekly += cost(h.places, n, best(h.places, weekly))
+			c.last += cost(h.locations, n, best(h.locations, last))
+			c.weekly += cost(h.locations, n, best(h.locations, weekly))
 		}
 	}
 	out := make([]bool, largest+1)
 	for p, c := range by {
-		out[p] = c.hours >= leastHours && c.weekly < muchBetter*c.last
+		out[p] = c.hours >= minHours && c.weekly < maxCostRatio*c.last
 	}
 	return out
 }
@@ -235,7 +235,7 @@ func (h *Hours) compare() []bool {
 func (h *Hours) Record() (name string, b []byte) {
 	x := h.ended
 	h.ended = nil
-	if x == nil || len(h.places) < 2 {
+	if x == nil || len(h.locations) < 2 {
 		return "", nil
 	}
 	ids := slices.Sorted(maps.Keys(x.from))
@@ -245,14 +245,14 @@ func (h *Hours) Record() (name string, b []byte) {
 		slices.Sort(ids)
 	}
 	b = binary.AppendUvarint([]byte{hourVersion}, uint64(x.at))
-	b = binary.AppendUvarint(b, uint64(len(h.places)))
-	for _, p := range h.places {
+	b = binary.AppendUvarint(b, uint64(len(h.locations)))
+	for _, p := range h.locations {
 		b = field.AppendBytes(b, p)
 	}
 	b = binary.AppendUvarint(b, uint64(len(ids)))
 	for _, p := range ids {
 		b = binary.AppendUvarint(b, uint64(p))
-		for i := range h.places {
+		for i := range h.locations {
 			n := uint64(0)
 			if i < len(x.from[p]) {
 				n = uint64(x.from[p][i])
@@ -283,18 +283,18 @@ func (h *Hours) Load(b []byte) error {
 		return fmt.Errorf("balance: an hour of version %d, this one reads %d", v, hourVersion)
 	}
 	x := hour{at: int64(d.Uvarint32()), from: map[placement.PartitionID][]float64{}}
-	var places []int
-	for range d.Count(1, maxKnownPlaces) {
-		places = append(places, h.place(string(d.Bytes(maxName))))
+	var locations []int
+	for range d.Count(1, maxKnownLocations) {
+		locations = append(locations, h.locationIndex(string(d.Bytes(maxName))))
 	}
-	for range d.Count(1+len(places), placement.MaxPartitions) {
+	for range d.Count(1+len(locations), placement.MaxPartitions) {
 		p := placement.PartitionID(d.Uvarint32())
 		if p >= placement.MaxPartitions {
 			d.Fail(errors.New("no such partition"))
 			break
 		}
-		n := make([]float64, len(h.places))
-		for _, i := range places {
+		n := make([]float64, len(h.locations))
+		for _, i := range locations {
 			if v := d.Uvarint(); i < len(n) {
 				n[i] = float64(v)
 			}

@@ -29,16 +29,16 @@ func TestHours(t *testing.T) {
 		for p, from := range [3]int{daily(hour), wandering(hour), 1} {
 			counted[p][from] += 1000
 		}
-		r := &Report{Node: "n", Start: 1, Places: places}
+		r := &Report{Node: "n", Start: 1, Locations: places}
 		for p := range counted {
-			r.Partitions = append(r.Partitions, Served{Partition: placement.PartitionID(p), Led: true, From: counted[p][:], Reads: counted[p][0] + counted[p][1]})
+			r.Partitions = append(r.Partitions, PartitionStats{Partition: placement.PartitionID(p), Led: true, From: counted[p][:], Reads: counted[p][0] + counted[p][1]})
 		}
 		r, err := ReadReport("n", r.Append(nil))
 		if err != nil {
 			t.Fatal(err)
 		}
-		m.Take(at, []*Report{r})
-		h.note(at, m)
+		m.Add(at, []*Report{r})
+		h.observe(at, m)
 		if name, b := h.Record(); b != nil {
 			kept[name] = b
 		}
@@ -47,7 +47,7 @@ func TestHours(t *testing.T) {
 	right := func(h *Hours, hours ...int) (n [3]int) {
 		for _, hour := range hours {
 			// The first minute of an hour: nothing is known of it yet.
-			names, likely := h.Likely(begin.Add(time.Duration(hour) * time.Hour))
+			names, likely := h.Predict(begin.Add(time.Duration(hour) * time.Hour))
 			for p, from := range [3]int{daily(hour), wandering(hour), 1} {
 				if n := likely[placement.PartitionID(p)]; n != nil && names[best(names, n)] == places[from] {
 					continue
@@ -76,7 +76,7 @@ func TestHours(t *testing.T) {
 	}
 
 	// All partitions have the same rate, whichever predictor they use.
-	_, likely := h.Likely(begin.Add(3 * week * time.Hour))
+	_, likely := h.Predict(begin.Add(3 * week * time.Hour))
 	for p, n := range likely {
 		if total(n) < 1600 || total(n) > 2000 { // the first report was only a baseline
 			t.Errorf("partition %d has 2,000 requests an hour, and %v are predicted", p, n)
@@ -100,8 +100,8 @@ func TestHours(t *testing.T) {
 
 func FuzzRecords(f *testing.F) {
 	r := Report{
-		Node: "n", Start: 7, Places: []string{"eu/a"},
-		Partitions: []Served{{Partition: 0, Led: true, Documents: 5, Bytes: 9, Reads: 1, Writes: 2, From: []uint64{3}}, {Partition: 9, Reads: 4, From: []uint64{0}}},
+		Node: "n", Start: 7, Locations: []string{"eu/a"},
+		Partitions: []PartitionStats{{Partition: 0, Led: true, Documents: 5, Bytes: 9, Reads: 1, Writes: 2, From: []uint64{3}}, {Partition: 9, Reads: 4, From: []uint64{0}}},
 		Hot:        []Hot{{Partition: 9, Collection: 3, ID: "x", Share: 600}},
 	}
 	f.Add(r.Append(nil))
@@ -112,13 +112,13 @@ func FuzzRecords(f *testing.F) {
 				t.Errorf("%x is read as %+v, and that as %+v, %v", b, r, again, err)
 			}
 			m := NewMeter(10, time.Second)
-			m.Take(time.Unix(1, 0), []*Report{r})
-			m.Take(time.Unix(2, 0), []*Report{r})
+			m.Add(time.Unix(1, 0), []*Report{r})
+			m.Add(time.Unix(2, 0), []*Report{r})
 			m.Loads()
 		}
 		var h Hours
 		if h.Load(b) == nil {
-			h.Likely(time.Unix(0, 0))
+			h.Predict(time.Unix(0, 0))
 		}
 	})
 }

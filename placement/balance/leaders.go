@@ -11,10 +11,10 @@ import (
 )
 
 // minDistanceGain is how much a leadership transfer must reduce the mean distance of a group's requests.
-const nearer = 0.1
+const minDistanceGain = 0.1
 
 // minRequests is the number of requests per hour below which a group's leader does not follow them.
-const fewRequests = 100
+const minRequests = 100
 
 // distance returns the cost of a request between two locations. Its values stand for round trips of under a
 // millisecond within a zone, a few within a region, and many between regions.
@@ -37,7 +37,7 @@ func (b *Balancer) leaders(clock time.Time, v *placement.View) (preferred []plac
 		return placement.PlanLeaders(groups, v.Leaders), "leaders should be in the region " + v.LeaderRegion
 	}
 	if v.Leaders == api.LeadersAuto {
-		return b.follow(clock, v, groups)
+		return b.followLoad(clock, v, groups)
 	}
 	now := make([]placement.NodeID, len(v.Groups))
 	replicas := map[placement.NodeID]bool{}
@@ -74,20 +74,20 @@ func leads(of []placement.NodeID) (most, nodes int) {
 
 // followLoad puts every leader near the predicted origin of its group's requests in the coming hour. It spreads the
 // leaders over nodes that are equally near.
-func (b *Balancer) follow(clock time.Time, v *placement.View, groups []placement.Group) (preferred []placement.NodeID, why string) {
-	places, likely := b.Hours.Likely(clock)
+func (b *Balancer) followLoad(clock time.Time, v *placement.View, groups []placement.Group) (preferred []placement.NodeID, why string) {
+	locations, predicted := b.Hours.Predict(clock)
 	where := make(map[placement.NodeID]string, len(v.Nodes))
 	for i := range v.Nodes {
-		where[v.Nodes[i].ID] = PlaceOf(&v.Nodes[i])
+		where[v.Nodes[i].ID] = LocationOf(&v.Nodes[i])
 	}
 	from := make(map[placement.GroupID][]float64, len(v.Groups))
 	for p, g := range v.Owners { // in order, so that the floating-point sums are deterministic
-		n := likely[placement.PartitionID(p)]
+		n := predicted[placement.PartitionID(p)]
 		if n == nil {
 			continue
 		}
 		if from[g] == nil {
-			from[g] = make([]float64, len(places))
+			from[g] = make([]float64, len(locations))
 		}
 		for i := range n {
 			from[g][i] += n[i]
@@ -107,11 +107,11 @@ func (b *Balancer) follow(clock time.Time, v *placement.View, groups []placement
 			all += r
 		}
 		away := func(id placement.NodeID) (sum float64) {
-			if all < fewRequests {
+			if all < minRequests {
 				return 0 // all replicas are equally good
 			}
 			for j, r := range n {
-				sum += r * distance(where[id], places[j])
+				sum += r * distance(where[id], locations[j])
 			}
 			return sum / all
 		}
@@ -119,7 +119,7 @@ func (b *Balancer) follow(clock time.Time, v *placement.View, groups []placement
 		best := at
 		for _, id := range g.Replicas {
 			better := away(best) - away(id)
-			if best == "" || better >= nearer || better > -1e-9 && better < 1e-9 && led[id]+1 < led[best] {
+			if best == "" || better >= minDistanceGain || better > -1e-9 && better < 1e-9 && led[id]+1 < led[best] {
 				best = id
 			}
 		}
@@ -127,7 +127,7 @@ func (b *Balancer) follow(clock time.Time, v *placement.View, groups []placement
 			continue
 		}
 		if example == "" {
-			if away(at)-away(best) >= nearer {
+			if away(at)-away(best) >= minDistanceGain {
 				example = fmt.Sprintf("%s goes to %s, nearer to those who ask", g.ID, best)
 			} else {
 				example = fmt.Sprintf("%s goes to %s, which leads fewer", g.ID, best)
@@ -148,10 +148,10 @@ func (b *Balancer) follow(clock time.Time, v *placement.View, groups []placement
 }
 
 // best returns the leader location with the lowest cost for these requests.
-func best(places []string, from []float64) int {
+func best(locations []string, from []float64) int {
 	least, at := -1.0, 0
-	for i := range places {
-		if c := cost(places, from, i); least < 0 || c < least {
+	for i := range locations {
+		if c := cost(locations, from, i); least < 0 || c < least {
 			least, at = c, i
 		}
 	}
@@ -159,10 +159,10 @@ func best(places []string, from []float64) int {
 }
 
 // cost returns the total distance of the requests to a leader at a location.
-func cost(places []string, from []float64, at int) (sum float64) {
+func cost(locations []string, from []float64, at int) (sum float64) {
 	for i, n := range from {
 		if n > 0 {
-			sum += n * distance(places[at], places[i])
+			sum += n * distance(locations[at], locations[i])
 		}
 	}
 	return sum

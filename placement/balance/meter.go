@@ -12,13 +12,13 @@ import (
 //	sum of all nodes' counters   Add … Add … Add … Add
 //	                             └───── window ──────┘  the difference is the load
 type Meter struct {
-	window time.Duration
-	nodes  map[placement.NodeID]*Report // the last report of each node
-	sum    sample
-	past   []sample // oldest first; the first is the start of the window
-	sizes  []size   // by partition
-	places []string
-	from   [][]uint64 // cumulative requests, by location and partition
+	window    time.Duration
+	nodes     map[placement.NodeID]*Report // the last report of each node
+	sum       sample
+	past      []sample // oldest first; the first is the start of the window
+	sizes     []size   // by partition
+	locations []string
+	from      [][]uint64 // cumulative requests, by location and partition
 }
 
 type sample struct {
@@ -41,17 +41,17 @@ func NewMeter(partitions int, window time.Duration) *Meter {
 
 // Add adds one round of reports. A node's first report is only a baseline, because its counts may be from before the
 // window.
-func (m *Meter) Take(now time.Time, reports []*Report) {
+func (m *Meter) Add(now time.Time, reports []*Report) {
 	for i := range m.sizes {
 		m.sizes[i].led = false
 	}
 	for _, r := range reports {
-		places := make([]int, len(r.Places))
-		for i, p := range r.Places {
-			places[i] = m.place(p)
+		locations := make([]int, len(r.Locations))
+		for i, p := range r.Locations {
+			locations[i] = m.locationIndex(p)
 		}
 		last, known := m.nodes[r.Node]
-		anew := known && last.Start != r.Start
+		restarted := known && last.Start != r.Start
 		at := 0 // in last.Partitions
 		for i := range r.Partitions {
 			s := &r.Partitions[i]
@@ -65,24 +65,24 @@ func (m *Meter) Take(now time.Time, reports []*Report) {
 			if !known {
 				continue
 			}
-			before := Served{}
-			for !anew && at < len(last.Partitions) && last.Partitions[at].Partition <= s.Partition {
+			before := PartitionStats{}
+			for !restarted && at < len(last.Partitions) && last.Partitions[at].Partition <= s.Partition {
 				if last.Partitions[at].Partition == s.Partition {
 					before = last.Partitions[at]
 				}
 				at++
 			}
-			m.sum.reads[p] += less(s.Reads, before.Reads)
-			m.sum.writes[p] += less(s.Writes, before.Writes)
-			for i, to := range places {
+			m.sum.reads[p] += saturatingSub(s.Reads, before.Reads)
+			m.sum.writes[p] += saturatingSub(s.Writes, before.Writes)
+			for i, to := range locations {
 				if i >= len(s.From) || to < 0 {
 					continue
 				}
 				was := uint64(0)
-				if j := slices.Index(last.Places, r.Places[i]); !anew && j >= 0 && j < len(before.From) {
+				if j := slices.Index(last.Locations, r.Locations[i]); !restarted && j >= 0 && j < len(before.From) {
 					was = before.From[j]
 				}
-				m.from[to][p] += less(s.From[i], was)
+				m.from[to][p] += saturatingSub(s.From[i], was)
 			}
 		}
 		m.nodes[r.Node] = r
@@ -93,17 +93,17 @@ func (m *Meter) Take(now time.Time, reports []*Report) {
 	}
 }
 
-func less(a, b uint64) uint64 { return a - min(a, b) }
+func saturatingSub(a, b uint64) uint64 { return a - min(a, b) }
 
-func (m *Meter) place(name string) int {
-	if i := slices.Index(m.places, name); i >= 0 {
+func (m *Meter) locationIndex(name string) int {
+	if i := slices.Index(m.locations, name); i >= 0 {
 		return i
 	}
-	if len(m.places) == MaxPlaces || name == "" {
+	if len(m.locations) == MaxLocations || name == "" {
 		return -1
 	}
-	m.places, m.from = append(m.places, name), append(m.from, make([]uint64, len(m.sizes)))
-	return len(m.places) - 1
+	m.locations, m.from = append(m.locations, name), append(m.from, make([]uint64, len(m.sizes)))
+	return len(m.locations) - 1
 }
 
 // Full reports whether the samples cover a whole window, within a tenth.
@@ -113,7 +113,9 @@ func (m *Meter) Full() bool {
 }
 
 // HasAllSizes reports whether the leader of every partition has reported its size in the last round.
-func (m *Meter) Led() bool { return !slices.ContainsFunc(m.sizes, func(s size) bool { return !s.led }) }
+func (m *Meter) HasAllSizes() bool {
+	return !slices.ContainsFunc(m.sizes, func(s size) bool { return !s.led })
+}
 
 // Load is the size and the request rate of a partition or a shard group.
 type Load struct {

@@ -27,7 +27,7 @@ type model struct {
 	rate      [][2]float64 // by partition: reads and writes a second
 	size      []Load       // by partition: Documents and Bytes
 	place     []string     // by partition: where its clients are; nil: nowhere in particular
-	counts    map[placement.NodeID]map[int]*Served
+	counts    map[placement.NodeID]map[int]*PartitionStats
 	hot       map[placement.PartitionID]float64
 	moveTakes time.Duration // a partition; every group gives one away at a time
 	busy      map[placement.GroupID]time.Time
@@ -39,7 +39,7 @@ type model struct {
 func newModel(t testing.TB, seed uint64, nodes, groups, partitions int, o Options) *model {
 	x := &model{
 		t: t, rng: rand.New(rand.NewPCG(seed, 1)), m: placement.NewMachine(), now: time.Date(2026, 3, 2, 9, 0, 0, 0, time.UTC), b: New(o),
-		rate: make([][2]float64, partitions), size: make([]Load, partitions), counts: map[placement.NodeID]map[int]*Served{},
+		rate: make([][2]float64, partitions), size: make([]Load, partitions), counts: map[placement.NodeID]map[int]*PartitionStats{},
 		moveTakes: 300 * time.Millisecond, busy: map[placement.GroupID]time.Time{}, hot: map[placement.PartitionID]float64{},
 	}
 	var list []placement.Node
@@ -106,7 +106,7 @@ func (x *model) chance(expect float64) uint64 {
 func (x *model) reports() (out []*Report) {
 	v := x.m.View()
 	for i := range v.Nodes {
-		r := &Report{Node: v.Nodes[i].ID, Start: 1, Places: places}
+		r := &Report{Node: v.Nodes[i].ID, Start: 1, Locations: places}
 		for p, g := range v.Owners {
 			s := x.counts[r.Node][p]
 			group, _ := v.Group(g)
@@ -114,7 +114,7 @@ func (x *model) reports() (out []*Report) {
 			if s == nil && !led {
 				continue
 			}
-			said := Served{Partition: placement.PartitionID(p)}
+			said := PartitionStats{Partition: placement.PartitionID(p)}
 			if s != nil {
 				said = *s
 			}
@@ -141,11 +141,11 @@ func (x *model) serve(d time.Duration) {
 	for p, g := range v.Owners {
 		group, _ := v.Group(g)
 		if x.counts[group.Preferred] == nil {
-			x.counts[group.Preferred] = map[int]*Served{}
+			x.counts[group.Preferred] = map[int]*PartitionStats{}
 		}
 		s := x.counts[group.Preferred][p]
 		if s == nil {
-			s = &Served{Partition: placement.PartitionID(p), From: make([]uint64, len(places))}
+			s = &PartitionStats{Partition: placement.PartitionID(p), From: make([]uint64, len(places))}
 			x.counts[group.Preferred][p] = s
 		}
 		reads, writes := x.chance(x.rate[p][0]*d.Seconds()), x.chance(x.rate[p][1]*d.Seconds())
@@ -162,7 +162,7 @@ func (x *model) serve(d time.Duration) {
 // run lets the cluster go on for a while.
 func (x *model) run(d time.Duration) {
 	x.t.Helper()
-	every := x.b.Every()
+	every := x.b.Interval()
 	for end := x.now.Add(d); x.now.Before(end); {
 		x.now = x.now.Add(every)
 		x.serve(every)

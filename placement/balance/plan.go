@@ -49,10 +49,10 @@ func newProblem(o *Options, groups []placement.Group, owners []placement.GroupID
 	}
 	n := float64(len(groups))
 	requests = all.Reads + all.Writes
-	busy := min(1, requests/n/o.Busy)
+	busy := min(1, requests/n/o.BusyRate)
 	stored := min(1, max(all.Documents/n/o.Documents, all.Bytes/n/o.Bytes))
-	data := max(storedBeside, 1-busy) * stored
-	x.weight = shares{byRequests: (1 - storedBeside) * busy, byDocuments: data / 2, byBytes: data / 2}
+	data := max(storageWeight, 1-busy) * stored
+	x.weight = shares{byRequests: (1 - storageWeight) * busy, byDocuments: data / 2, byBytes: data / 2}
 	index := make(map[placement.GroupID]int, len(groups))
 	for i, g := range groups {
 		index[g.ID] = i
@@ -66,15 +66,15 @@ func newProblem(o *Options, groups []placement.Group, owners []placement.GroupID
 			}
 		}
 	}
-	x.place()
+	x.sumLoads()
 	return x, requests
 }
 
 // storageWeight is the weight of stored data in a busy cluster. Requests have the rest.
-const storedBeside = 0.1
+const storageWeight = 0.1
 
 // sumLoads computes sum and held from owner.
-func (x *problem) place() {
+func (x *problem) sumLoads() {
 	x.sum, x.held = make([]shares, len(x.groups)), make([][]int, len(x.groups))
 	for p, g := range x.owner {
 		x.held[g] = append(x.held[g], p)
@@ -85,7 +85,7 @@ func (x *problem) place() {
 }
 
 // imbalance returns the imbalance of each dimension, and their weighted sum.
-func (x *problem) uneven() (by shares, all float64) {
+func (x *problem) imbalance() (by shares, all float64) {
 	for d := range by {
 		least, most := math.Inf(1), 0.0
 		for g := range x.sum {
@@ -121,7 +121,7 @@ func (x *problem) move(p, to int) {
 
 // extremes returns the groups with the highest or the lowest load in a dimension that has weight. Considering only
 // these keeps the number of candidate moves independent of the number of groups.
-func (x *problem) ends(least bool) (out []int) {
+func (x *problem) extremes(least bool) (out []int) {
 	const each = 3
 	order := make([]int, len(x.groups))
 	for d := range x.weight {
@@ -145,7 +145,7 @@ func (x *problem) ends(least bool) (out []int) {
 
 const (
 	// minMoveGain is the lowest problem.gain for which a partition moves.
-	leastGain = 0.0002
+	minMoveGain = 0.0002
 	// maxBytes limits one proposal. A larger partition moves alone.
 	maxBytes = 4 << 30
 )
@@ -156,12 +156,12 @@ func (x *problem) solve(o *Options, loads []Load, banned func(placement.Partitio
 	moved := map[int]bool{}
 	bytes := 0.0
 	for len(moves) < o.MaxMoves {
-		if _, all := x.uneven(); all <= o.Aim {
+		if _, all := x.imbalance(); all <= o.TargetImbalance {
 			break
 		}
-		best, bestTo, most := -1, 0, leastGain
-		targets := x.ends(true)
-		for _, from := range x.ends(false) {
+		best, bestTo, most := -1, 0, minMoveGain
+		targets := x.extremes(true)
+		for _, from := range x.extremes(false) {
 			for _, p := range x.held[from] {
 				if moved[p] || len(moves) > 0 && bytes+loads[p].Bytes > maxBytes {
 					continue
@@ -189,7 +189,7 @@ func (x *problem) solve(o *Options, loads []Load, banned func(placement.Partitio
 
 // reason describes the dimension that contributes most to the imbalance.
 func (x *problem) reason() string {
-	by, _ := x.uneven()
+	by, _ := x.imbalance()
 	worst := 0
 	for d := range by {
 		if x.weight[d]*by[d] > x.weight[worst]*by[worst] {

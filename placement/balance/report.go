@@ -15,8 +15,8 @@ type Report struct {
 	Node placement.NodeID
 	// Start identifies the node's process. The counters restart from zero when it changes.
 	Start      uint64
-	Places     []string // where requests came from, in the form of LocationOf
-	Partitions []Served // in order
+	Locations  []string         // where requests came from, in the form of LocationOf
+	Partitions []PartitionStats // in order
 	Hot        []Hot
 	Applying   []Applying // of the groups that it leads; only in a cluster with AutoGroups
 }
@@ -28,7 +28,7 @@ type Applying struct {
 }
 
 // PartitionStats has one node's counters for a partition. The node keeps them when it loses the leadership.
-type Served struct {
+type PartitionStats struct {
 	Partition placement.PartitionID
 	Led       bool // the node leads the group now, and reports Documents and Bytes
 	Documents uint64
@@ -47,7 +47,7 @@ type Hot struct {
 }
 
 // LocationOf returns "region/zone" of a node, or "" if it has neither.
-func PlaceOf(n *placement.Node) string {
+func LocationOf(n *placement.Node) string {
 	if n.Region == "" && n.Zone == "" {
 		return ""
 	}
@@ -56,10 +56,10 @@ func PlaceOf(n *placement.Node) string {
 
 // Bounds of a report.
 const (
-	MaxPlaces = 16
-	MaxHot    = 16
-	maxName   = 4 << 10
-	maxMicros = 1 << 53 // fits a time.Duration
+	MaxLocations = 16
+	MaxHot       = 16
+	maxName      = 4 << 10
+	maxMicros    = 1 << 53 // fits a time.Duration
 )
 
 const reportVersion = 1
@@ -74,8 +74,8 @@ const reportVersion = 1
 func (r *Report) Append(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(append(b, reportVersion), r.Start)
 	uint := func(v uint64) { b = binary.AppendUvarint(b, v) }
-	uint(uint64(len(r.Places)))
-	for _, p := range r.Places {
+	uint(uint64(len(r.Locations)))
+	for _, p := range r.Locations {
 		b = field.AppendBytes(b, p)
 	}
 	uint(uint64(len(r.Partitions)))
@@ -92,7 +92,7 @@ func (r *Report) Append(b []byte) []byte {
 		for _, v := range [...]uint64{s.Documents, s.Bytes, s.Reads, s.Writes} {
 			uint(v)
 		}
-		for p := range r.Places {
+		for p := range r.Locations {
 			from := uint64(0)
 			if p < len(s.From) {
 				from = s.From[p]
@@ -125,14 +125,14 @@ func ReadReport(node placement.NodeID, b []byte) (*Report, error) {
 		return nil, fmt.Errorf("balance: a report of version %d, this one reads %d", v, reportVersion)
 	}
 	r.Start = d.U64()
-	for range d.Count(1, MaxPlaces) {
-		r.Places = append(r.Places, string(d.Bytes(maxName)))
+	for range d.Count(1, MaxLocations) {
+		r.Locations = append(r.Locations, string(d.Bytes(maxName)))
 	}
 	last := placement.PartitionID(0)
-	for i := range d.Count(6+len(r.Places), placement.MaxPartitions) {
-		s := Served{Partition: last + placement.PartitionID(d.Uvarint32()), Led: d.U8() == 1}
+	for i := range d.Count(6+len(r.Locations), placement.MaxPartitions) {
+		s := PartitionStats{Partition: last + placement.PartitionID(d.Uvarint32()), Led: d.U8() == 1}
 		s.Documents, s.Bytes, s.Reads, s.Writes = d.Uvarint(), d.Uvarint(), d.Uvarint(), d.Uvarint()
-		for range r.Places {
+		for range r.Locations {
 			s.From = append(s.From, d.Uvarint())
 		}
 		if i > 0 && s.Partition <= last || s.Partition >= placement.MaxPartitions {

@@ -35,7 +35,7 @@ func loadJSON(t *testing.T, c *FakeCluster, collection string, n int, body func(
 		c.CreateIndex(t, collection, spec)
 	}
 	for _, g := range c.Groups {
-		if _, err := g.Machine.LearnIndexes(1<<20, true); err != nil {
+		if _, err := g.Machine.UpdateStatistics(1<<20, true); err != nil {
 			t.Fatal(err)
 		}
 	}

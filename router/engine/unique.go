@@ -50,11 +50,11 @@ func (e *Engine) uniqueValues(ctx context.Context, caller *auth.Principal, req *
 			continue
 		}
 		for _, h := range values {
-			if !set.Takes(&h) || set.Take(&h) != api.OpInsert {
+			if !set.Acquires(&h) || set.AcquireOp(&h) != api.OpInsert {
 				continue // the index is not enforced yet, or not unique
 			}
-			byEntries[h.In], entries = append(byEntries[h.In], len(entries)), append(entries, h.Entry)
-			index, _ := unique.OfIndex(h.In)
+			byEntries[h.Collection], entries = append(byEntries[h.Collection], len(entries)), append(entries, h.Entry)
+			index, _ := unique.OfIndex(h.Collection)
 			reply.Values = append(reply.Values, api.UniqueValue{
 				Doc: uint32(i), Key: unique.Name(h.Entry, index), Text: set.Text(h.Constraint, d.Body), Index: set.Index(h.Constraint),
 			})

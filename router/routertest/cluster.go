@@ -145,7 +145,7 @@ func formCluster(t testing.TB, clusterID string, nodes, shards, apart int, parti
 		core := &FakeGroup{ID: g.ID, Leader: g.Preferred, clock: c.Clock, marks: map[[16]byte]*appliedMark{}}
 		core.unfenced.L = &core.Mu
 		core.memory.Open(3, 0, 0)
-		core.Machine, err = fsm.Open(fsm.Options{Group: g.ID, Engine: engine, OnMark: func(index uint64, k fsm.Mark, pin func() (*fsm.Survey, error)) {
+		core.Machine, err = fsm.Open(fsm.Options{Group: g.ID, Engine: engine, OnMark: func(index uint64, k fsm.Mark, pin func() (*fsm.ConsistencyCheck, error)) {
 			s, err := pin()
 			if err != nil {
 				t.Error(err)
@@ -195,7 +195,7 @@ func (c *FakeCluster) FinishDropLocked(id placement.CollectionID) {
 		return
 	}
 	for _, core := range c.Groups {
-		if _, err := core.Propose(core.Leader, fsm.Command{Drop: &fsm.Drop{Collection: id, Unheld: router.IsVault(c.Places.View(), id)}}); err != nil {
+		if _, err := core.Propose(core.Leader, fsm.Command{Drop: &fsm.Drop{Collection: id, IgnoreLeases: router.IsVault(c.Places.View(), id)}}); err != nil {
 			c.T.Error(err)
 		}
 		c.applied++

@@ -26,12 +26,12 @@ type FakeGroup struct {
 	Machine *fsm.Machine
 
 	Mu       sync.Mutex
-	Leader   placement.NodeID // guarded by Mu; empty: none
-	Index    uint64           // guarded by Mu
-	memory   leader.Memory    // guarded by Mu; its fences
-	unfenced sync.Cond        // of Mu
-	Fail     []error          // guarded by Mu; errors for the next proposals
-	Lose     int              // guarded by Mu; number of proposals that are applied but lose their response
+	Leader   placement.NodeID     // guarded by Mu; empty: none
+	Index    uint64               // guarded by Mu
+	memory   leader.VolatileState // guarded by Mu; its fences
+	unfenced sync.Cond            // of Mu
+	Fail     []error              // guarded by Mu; errors for the next proposals
+	Lose     int                  // guarded by Mu; number of proposals that are applied but lose their response
 
 	// Look, if set, changes the findings that a node's replica returns.
 	Look  func(node placement.NodeID, k fsm.Mark, f *fsm.Findings) (*fsm.Findings, error)
@@ -102,7 +102,7 @@ func (core *FakeGroup) Propose(self placement.NodeID, cmds ...fsm.Command) ([]fs
 type appliedMark struct {
 	mark   fsm.Mark
 	index  uint64
-	pinned *fsm.Survey // nil once it has run
+	pinned *fsm.ConsistencyCheck // nil once it has run
 	found  *fsm.Findings
 }
 
@@ -112,7 +112,7 @@ func (core *FakeGroup) findings(id [16]byte) (fsm.Mark, *fsm.Findings, error) {
 	defer core.Mu.Unlock()
 	s := core.marks[id]
 	if s == nil {
-		return fsm.Mark{}, nil, shardgroup.ErrNoSurvey
+		return fsm.Mark{}, nil, shardgroup.ErrNoCheckResult
 	}
 	if s.pinned != nil {
 		f, err := s.pinned.Run(context.Background(), func(int) error { return nil })
@@ -172,7 +172,7 @@ func (g FakeReplica) confirm() error {
 	return nil
 }
 
-func (g FakeReplica) Join(read any, serve shardgroup.Joined) bool {
+func (g FakeReplica) Join(read any, serve shardgroup.JoinCallback) bool {
 	if g.confirm() != nil {
 		return false
 	}
@@ -236,7 +236,9 @@ func (g FakeReplica) NotifyChanged(collections []placement.CollectionID, after h
 	return g.Core.Machine.NotifyChanged(collections, after, wake)
 }
 
-func (g FakeReplica) Look(_ context.Context, collections []placement.CollectionID) (h txn.Fenced, err error) {
+func (g FakeReplica) ReadClock(
+	_ context.Context, collections []placement.CollectionID,
+) (h txn.FenceResponse, err error) {
 	_, h.Clock = g.Core.Machine.Undecided(collections)
 	return h, g.confirm()
 }
@@ -248,9 +250,9 @@ func (g FakeReplica) Verify(_ context.Context, parts []fsm.PartitionPart, epoch 
 	return g.Core.Machine.Verify(parts, epoch)
 }
 
-func (g FakeReplica) Decision(_ context.Context, coordinator placement.PartitionID, epoch placement.Epoch, id txn.ID) (txn.Answer, error) {
+func (g FakeReplica) Decision(_ context.Context, coordinator placement.PartitionID, epoch placement.Epoch, id txn.ID) (txn.Response, error) {
 	if err := g.confirm(); err != nil {
-		return txn.Answer{}, err
+		return txn.Response{}, err
 	}
 	return g.Core.Machine.Decision(coordinator, epoch, id)
 }
@@ -272,23 +274,23 @@ func (g FakeReplica) IndexProgress(c placement.CollectionID, id placement.IndexI
 	return g.Core.Machine.IndexProgress(c, id)
 }
 
-func (g FakeReplica) Wholly(read func() error) (bool, error) { return true, read() }
+func (g FakeReplica) ReadWhole(read func() error) (bool, error) { return true, read() }
 
-func (g FakeReplica) Fence(_ context.Context, collections, counts []placement.CollectionID) (txn.Fenced, []shardgroup.Kept, error) {
+func (g FakeReplica) Fence(_ context.Context, collections, counts []placement.CollectionID) (txn.FenceResponse, []shardgroup.CollectionCount, error) {
 	core := g.Core
 	core.Mu.Lock()
 	defer core.Mu.Unlock()
 	if core.Leader != g.self {
-		return txn.Fenced{}, nil, &shardgroup.NotLeaderError{Group: core.ID, Leader: core.Leader}
+		return txn.FenceResponse{}, nil, &shardgroup.NotLeaderError{Group: core.ID, Leader: core.Leader}
 	}
 	token, _, _ := core.memory.Fence(time.Now().Add(time.Minute), collections)
-	h := txn.Fenced{Term: 3, Token: token}
+	h := txn.FenceResponse{Term: 3, Token: token}
 	var undecided []fsm.Holder
 	undecided, h.Clock = core.Machine.Undecided(collections)
 	for _, u := range undecided {
-		h.Undecided = append(h.Undecided, txn.Open{ID: u.ID, Home: u.Home})
+		h.Undecided = append(h.Undecided, txn.UnresolvedTxn{ID: u.ID, CoordinatorPartition: u.CoordinatorPartition})
 	}
-	kept := make([]shardgroup.Kept, len(counts))
+	kept := make([]shardgroup.CollectionCount, len(counts))
 	for i, c := range counts {
 		kept[i].Bound = core.Machine.Bound(c)
 		kept[i].Documents, kept[i].Bytes, _ = core.Machine.Count(c)
@@ -296,24 +298,24 @@ func (g FakeReplica) Fence(_ context.Context, collections, counts []placement.Co
 	return h, kept, nil
 }
 
-func (g FakeReplica) Redeem(_ context.Context, term, token uint64, p fsm.Promise) error {
+func (g FakeReplica) CloseAndRelease(_ context.Context, term, token uint64, p fsm.CloseTimestamp) error {
 	core := g.Core
 	core.Mu.Lock()
-	ok := core.Leader == g.self && core.memory.Redeem(term, token, time.Now(), p.To)
+	ok := core.Leader == g.self && core.memory.CloseAndRelease(term, token, time.Now(), p.To)
 	core.clock.Observe(p.To)
 	core.unfenced.Broadcast()
 	core.Mu.Unlock()
 	if !ok {
 		return shardgroup.ErrFenceBroken
 	}
-	rs, err := core.Propose(g.self, fsm.Command{Promise: &p})
+	rs, err := core.Propose(g.self, fsm.Command{CloseTimestamp: &p})
 	if err == nil && rs[0].Wire.Error != nil {
 		err = rs[0].Wire.Error
 	}
 	return err
 }
 
-func (g FakeReplica) Release(term, token uint64) {
+func (g FakeReplica) ReleaseFence(term, token uint64) {
 	g.Core.Mu.Lock()
 	defer g.Core.Mu.Unlock()
 	g.Core.memory.Release(term, token)
@@ -331,7 +333,7 @@ func (g FakeReplica) StartTxn(c fsm.Command, done func(fsm.Result, error)) bool 
 	return true
 }
 
-func (g FakeReplica) StartLater(c fsm.Command, done func(fsm.Result, error)) bool {
+func (g FakeReplica) ProposeDeferred(c fsm.Command, done func(fsm.Result, error)) bool {
 	return g.StartTxn(c, done)
 }
 
@@ -346,13 +348,13 @@ func (g FakeReplica) Lock(ctx context.Context, id txn.ID, _ hlc.Timestamp, k fsm
 
 func (g FakeReplica) Unlock(id txn.ID) { g.Core.Locks.unlock(id) }
 
-func (g FakeReplica) PassLocks(_, _ txn.ID) {}
+func (g FakeReplica) TransferLocks(_, _ txn.ID) {}
 
-func (g FakeReplica) FrontLocks() []shardgroup.FrontLock { return nil }
+func (g FakeReplica) PessimisticLocks() []shardgroup.PessimisticLock { return nil }
 
 func (g FakeReplica) Waits() []shardgroup.Waiting { return nil }
 
-func (g FakeReplica) Mark(_ context.Context, k fsm.Mark) (uint64, error) {
+func (g FakeReplica) BeginCheck(_ context.Context, k fsm.Mark) (uint64, error) {
 	if _, err := g.Core.Propose(g.self, fsm.Command{Mark: &k}); err != nil {
 		return 0, err
 	}
@@ -361,7 +363,7 @@ func (g FakeReplica) Mark(_ context.Context, k fsm.Mark) (uint64, error) {
 	return g.Core.marks[k.ID].index, nil
 }
 
-func (g FakeReplica) Findings(_ context.Context, id [16]byte, index uint64) (*fsm.Findings, error) {
+func (g FakeReplica) CheckResult(_ context.Context, id [16]byte, index uint64) (*fsm.Findings, error) {
 	k, f, err := g.Core.findings(id)
 	if err == nil && f.Index != index {
 		return nil, fmt.Errorf("a question for index %d, the mark is at %d", index, f.Index)
@@ -372,8 +374,8 @@ func (g FakeReplica) Findings(_ context.Context, id [16]byte, index uint64) (*fs
 	return f, err
 }
 
-func (g FakeReplica) SnapshotHere(at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, bool) {
-	if at > g.Resolved() || !g.Core.Machine.Settled(at, &f) {
+func (g FakeReplica) LocalSnapshot(at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, bool) {
+	if at > g.Resolved() || !g.Core.Machine.IsResolved(at, &f) {
 		return nil, false
 	}
 	return g.Core.Machine.Read(at, f), true

@@ -268,11 +268,11 @@ func (c *FakeCluster) Short(name string, seconds uint64) (id placement.Collectio
 	return placement.CollectionID(info.ID), ids
 }
 
-func (g FakeReplica) Glance(f fsm.Footprint) *fsm.Glance {
+func (g FakeReplica) OptimisticRead(f fsm.Footprint) *fsm.OptimisticRead {
 	if g.Core.Looks != nil {
 		g.Core.Looks(false)
 	}
-	return g.Core.Machine.Glance(f)
+	return g.Core.Machine.OptimisticRead(f)
 }
 
 // Vote has a term, so that reads between nodes take the path of votes. The leader confirms without it.
@@ -282,7 +282,9 @@ func (g FakeReplica) BeginVotedSnapshot(_ shardgroup.Vote, f fsm.Footprint) func
 	return g.BeginSnapshot(0, f)
 }
 
-func (g FakeReplica) BeginUnchanged(s *fsm.Seen, _ *shardgroup.ConfirmationBatch) func(context.Context) (bool, error) {
+func (g FakeReplica) BeginReadSetValidation(
+	s *fsm.ReadSet, _ *shardgroup.ConfirmationBatch,
+) func(context.Context) (bool, error) {
 	if g.Core.Looks != nil {
 		g.Core.Looks(true)
 	}
@@ -292,7 +294,7 @@ func (g FakeReplica) BeginUnchanged(s *fsm.Seen, _ *shardgroup.ConfirmationBatch
 
 func (g FakeReplica) BeginValidation() shardgroup.Validation {
 	err := g.confirm()
-	return func(_ context.Context, s *fsm.Seen) (bool, error) {
+	return func(_ context.Context, s *fsm.ReadSet) (bool, error) {
 		if g.Core.Looks != nil {
 			g.Core.Looks(true)
 		}
@@ -300,14 +302,14 @@ func (g FakeReplica) BeginValidation() shardgroup.Validation {
 	}
 }
 
-func (g FakeReplica) unchanged(s *fsm.Seen, unconfirmed error) (bool, error) {
+func (g FakeReplica) unchanged(s *fsm.ReadSet, unconfirmed error) (bool, error) {
 	if unconfirmed != nil {
 		return false, unconfirmed
 	}
-	if holders, err := g.Core.Machine.Touching(s); len(holders) > 0 || err != nil {
+	if holders, err := g.Core.Machine.ConflictingIntents(s); len(holders) > 0 || err != nil {
 		return false, err
 	}
-	return g.Core.Machine.Unchanged(s)
+	return g.Core.Machine.ValidateReadSet(s)
 }
 
 // InVirtualTime runs a test that depends on short timeouts, which a busy machine cannot make expire there.

@@ -46,8 +46,8 @@ type fence struct {
 // timestamp. Commands that already have one may be in flight; the group clock covers them once Finished(upto) holds.
 // The token identifies the fence and is never reused. ok is false if this node cannot close timestamps, or has too
 // many fences.
-func (m *Memory) Fence(until time.Time, collections []placement.CollectionID) (token, upto uint64, ok bool) {
-	if m.term == 0 || m.doubt || len(m.fences) >= MaxFences {
+func (m *VolatileState) Fence(until time.Time, collections []placement.CollectionID) (token, upto uint64, ok bool) {
+	if m.term == 0 || m.uncertain || len(m.fences) >= MaxFences {
 		return 0, 0, false
 	}
 	m.tokens++
@@ -56,7 +56,7 @@ func (m *Memory) Fence(until time.Time, collections []placement.CollectionID) (t
 }
 
 // Fenced reports whether a fence holds back a command.
-func (m *Memory) Fenced(c *fsm.Command) bool {
+func (m *VolatileState) Fenced(c *fsm.Command) bool {
 	if len(m.fences) == 0 || mutant.On(mutant.CutUnfenced) {
 		return false
 	}
@@ -66,9 +66,9 @@ func (m *Memory) Fenced(c *fsm.Command) bool {
 // CloseAndRelease closes ts and ends a fence, so the fenced commands get timestamps above ts. It returns false if the
 // fence was already broken: by expiry, the end of the term or a batch with an unknown outcome. Writes may have passed
 // it since.
-func (m *Memory) Redeem(term, token uint64, now time.Time, ts hlc.Timestamp) bool {
+func (m *VolatileState) CloseAndRelease(term, token uint64, now time.Time, ts hlc.Timestamp) bool {
 	m.Expire(now)
-	if !m.release(term, token) && !mutant.On(mutant.CutUnbroken) || m.term == 0 || m.doubt {
+	if !m.release(term, token) && !mutant.On(mutant.CutUnbroken) || m.term == 0 || m.uncertain {
 		return false
 	}
 	m.floor = max(m.floor, ts)
@@ -76,9 +76,9 @@ func (m *Memory) Redeem(term, token uint64, now time.Time, ts hlc.Timestamp) boo
 }
 
 // Release ends a fence, if it still exists, without closing a timestamp.
-func (m *Memory) Release(term, token uint64) { m.release(term, token) }
+func (m *VolatileState) Release(term, token uint64) { m.release(term, token) }
 
-func (m *Memory) release(term, token uint64) bool {
+func (m *VolatileState) release(term, token uint64) bool {
 	n := len(m.fences)
 	if term == m.term {
 		m.fences = slices.DeleteFunc(m.fences, func(f fence) bool { return f.token == token })
@@ -87,12 +87,12 @@ func (m *Memory) release(term, token uint64) bool {
 }
 
 // Expire ends the fences that have expired.
-func (m *Memory) Expire(now time.Time) {
+func (m *VolatileState) Expire(now time.Time) {
 	m.fences = slices.DeleteFunc(m.fences, func(f fence) bool { return !now.Before(f.until) })
 }
 
 // FencedUntil returns the earliest expiry of a fence, or zero if there are no fences.
-func (m *Memory) FencedUntil() (until time.Time) {
+func (m *VolatileState) FencedUntil() (until time.Time) {
 	for _, f := range m.fences {
 		if until.IsZero() || f.until.Before(until) {
 			until = f.until
@@ -102,4 +102,4 @@ func (m *Memory) FencedUntil() (until time.Time) {
 }
 
 // Break ends all fences.
-func (m *Memory) Break() { m.fences = nil }
+func (m *VolatileState) Break() { m.fences = nil }

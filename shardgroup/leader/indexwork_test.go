@@ -37,7 +37,7 @@ func TestIndexWorkSplitsEntries(t *testing.T) {
 			now = now.Add(time.Second)
 			if e := s.Next(now, func() hlc.Timestamp { return 1 }); e != nil {
 				got = append(got, len(e.Proposals))
-				s.Land(e, now, make([]fsm.Result, len(e.Proposals)))
+				s.OnApplied(e, now, make([]fsm.Result, len(e.Proposals)))
 			}
 		}
 		if !slices.Equal(got, tc.want) {

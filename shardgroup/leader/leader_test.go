@@ -3,7 +3,7 @@ package leader
 import "testing"
 
 func TestMemory(t *testing.T) {
-	var m Memory
+	var m VolatileState
 	m.Open(3, 100, 250)
 	if ts := m.Assign(40); ts != 251 {
 		t.Fatalf("the first timestamp of a term is %d: the ceiling was 250", ts)
@@ -12,13 +12,13 @@ func TestMemory(t *testing.T) {
 		t.Fatalf("a clock that is ahead says 400, assigned was %d", ts)
 	}
 	m.Send()
-	upto, ok := m.Promise(500)
-	if !ok || m.Landed(upto) {
+	upto, ok := m.CloseTimestamp(500)
+	if !ok || m.Finished(upto) {
 		t.Fatal("a promise holds before what was assigned below it has landed")
 	}
 	m.Send() // later batches are above the closed timestamp
-	m.Land()
-	if !m.Landed(upto) {
+	m.Finish()
+	if !m.Finished(upto) {
 		t.Fatal("the promise waits for batches made after it")
 	}
 	if ts := m.Assign(0); ts != 501 {
@@ -32,7 +32,7 @@ func TestMemory(t *testing.T) {
 	if ts := m.Assign(0); ts <= 501 {
 		t.Fatalf("the floor went back to %d", ts)
 	}
-	var other Memory
+	var other VolatileState
 	other.Open(6, 600, 0)
 	if ts := other.Assign(0); ts != 601 {
 		t.Fatalf("assigned %d with the machine's clock at 600", ts)
@@ -42,26 +42,26 @@ func TestMemory(t *testing.T) {
 // TestLostBatch: the next leader may commit an entry of a deposed one. Until the deposed leader notices, it must
 // close no timestamp, because a reader would miss the entry.
 func TestLostBatch(t *testing.T) {
-	var m Memory
+	var m VolatileState
 	m.Open(3, 0, 100)
 	m.Assign(0)
 	m.Send()
-	m.Lose(3)
-	if _, ok := m.Promise(100); ok {
+	m.FinishUnknown(3)
+	if _, ok := m.CloseTimestamp(100); ok {
 		t.Fatal("promised beside a batch that may yet be applied")
 	}
 	m.Open(5, 200, 200)
-	if upto, ok := m.Promise(200); !ok || !m.Landed(upto) {
+	if upto, ok := m.CloseTimestamp(200); !ok || !m.Finished(upto) {
 		t.Fatal("a term cannot promise because of an earlier one")
 	}
 	m.Assign(0)
 	m.Send()
-	m.Lose(3) // made in term 3, given to the log in 5: it is void there
-	if _, ok := m.Promise(200); !ok {
+	m.FinishUnknown(3) // made in term 3, given to the log in 5: it is void there
+	if _, ok := m.CloseTimestamp(200); !ok {
 		t.Fatal("a void batch ends a term's promises")
 	}
 	m.Shut()
-	if _, ok := m.Promise(200); ok {
+	if _, ok := m.CloseTimestamp(200); ok {
 		t.Fatal("promised without leading")
 	}
 }
@@ -100,16 +100,16 @@ func TestRound(t *testing.T) {
 }
 
 func TestVoid(t *testing.T) {
-	if void, err := Void(Stamp(7), 7); void || err != nil {
+	if void, err := IsStale(EncodeTerm(7), 7); void || err != nil {
 		t.Fatalf("an entry of its own term: %v, %v", void, err)
 	}
 	for _, term := range []uint64{6, 8, 0} {
-		if void, err := Void(Stamp(7), term); !void || err != nil {
+		if void, err := IsStale(EncodeTerm(7), term); !void || err != nil {
 			t.Fatalf("stamped 7 and in the log under %d: %v, %v", term, void, err)
 		}
 	}
 	for _, stamp := range [][]byte{nil, make([]byte, 7), make([]byte, 9)} {
-		if _, err := Void(stamp, 7); err == nil {
+		if _, err := IsStale(stamp, 7); err == nil {
 			t.Fatalf("a stamp of %d bytes passed", len(stamp))
 		}
 	}

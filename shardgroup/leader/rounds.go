@@ -23,14 +23,14 @@ import (
 type Rounds struct {
 	// MinCallers is the number of callers below which entries start at once. With fewer, waiting costs more than
 	// larger entries save. Zero means 8.
-	Few int
+	MinCallers int
 
-	number uint64        // of the current round; 0: none yet
-	began  time.Time     // when it began
-	flying int           // its entries in flight
-	sent   int           // commands in them
-	first  time.Duration // how long its first entry took; 0: none is applied yet
-	landed time.Time     // when its latest entry was applied
+	number      uint64        // of the current round; 0: none yet
+	began       time.Time     // when it began
+	inflight    int           // its entries in flight
+	sent        int           // commands in them
+	first       time.Duration // how long its first entry took; 0: none is applied yet
+	lastApplied time.Time     // when its latest entry was applied
 
 	waiting int // commands in the queues of all groups
 	callers int // peak number of commands queued or in flight in this round
@@ -43,13 +43,13 @@ const regroup = 2 * time.Millisecond
 // open reports whether an entry may start now. If not, at is when one may start even without another event.
 func (r *Rounds) open(now time.Time) (open bool, at time.Time) {
 	callers := max(r.callers, r.before)
-	if callers < cmp.Or(r.Few, 8) || r.first == 0 {
+	if callers < cmp.Or(r.MinCallers, 8) || r.first == 0 {
 		return true, now
 	}
-	if over := r.began.Add(2 * r.first); r.flying > 0 && now.Before(over) {
+	if over := r.began.Add(2 * r.first); r.inflight > 0 && now.Before(over) {
 		return false, over
 	}
-	at = r.landed.Add(regroup)
+	at = r.lastApplied.Add(regroup)
 	return 4*r.waiting >= 3*callers || !now.Before(at), at
 }
 
@@ -63,21 +63,21 @@ func (r *Rounds) queue(commands int) {
 func (r *Rounds) start(now time.Time, commands int) uint64 {
 	if r.number == 0 || r.first != 0 {
 		r.number++
-		r.began, r.flying, r.sent, r.first = now, 0, 0, 0
+		r.began, r.inflight, r.sent, r.first = now, 0, 0, 0
 		r.before, r.callers = r.callers, 0
 	}
-	r.flying++
+	r.inflight++
 	r.sent += commands
 	r.callers = max(r.callers, r.waiting+r.sent)
 	return r.number
 }
 
 // applied records when an entry was applied. It ignores entries of earlier rounds.
-func (r *Rounds) land(round uint64, now time.Time) {
+func (r *Rounds) applied(round uint64, now time.Time) {
 	if round != r.number {
 		return
 	}
-	r.landed = now
+	r.lastApplied = now
 	if r.first == 0 {
 		r.first = max(now.Sub(r.began), 1)
 	}
@@ -86,7 +86,7 @@ func (r *Rounds) land(round uint64, now time.Time) {
 // end counts an entry that is no longer in flight, whatever its outcome.
 func (r *Rounds) end(round uint64, commands int) {
 	if round == r.number {
-		r.flying--
+		r.inflight--
 		r.sent -= commands
 	}
 }

@@ -27,7 +27,7 @@ func pass(groups []*bench, d time.Duration) {
 	}
 }
 
-func (b *bench) land(e *Entry) { b.s.Land(e, b.now, results(e)) }
+func (b *bench) land(e *Entry) { b.s.OnApplied(e, b.now, results(e)) }
 
 // begin has three groups with three callers each start a round.
 func begin(t *testing.T, g []*bench) (es []*Entry) {
@@ -136,12 +136,13 @@ func TestRoundsCount(t *testing.T) {
 	r := &Rounds{}
 	g := node(t, r)
 	e := begin(t, g)
-	g[0].s.Refuse(e[0], errGone, errBroken)
-	g[1].s.Lose(e[1], errGone, errBroken)
-	g[2].s.Return(e[2], g[2].now, errGone, errBroken)
+	g[0].s.OnRejected(e[0], errGone, errBroken)
+	g[1].s.OnUnknown(e[1], errGone, errBroken)
+	g[2].s.Requeue(e[2], g[2].now, errGone, errBroken)
 	pass(g, 0)
-	if r.flying != 0 || r.sent != 0 || r.waiting != 3 {
-		t.Fatalf("%d entries with %d commands are in flight and %d wait, want 0, 0 and 3", r.flying, r.sent, r.waiting)
+	if r.inflight != 0 || r.sent != 0 || r.waiting != 3 {
+		t.Fatalf("%d entries with %d commands are in flight and %d wait, want 0, 0 and 3", r.inflight, r.sent,
+			r.waiting)
 	}
 	g[2].s.Shut(errGone)
 	if r.waiting != 0 {

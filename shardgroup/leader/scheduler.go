@@ -62,7 +62,7 @@ const (
 	handoverPause = 5 * time.Millisecond
 	// maxFenceDelay is how long a write may have been fenced before new fences are rejected. Otherwise overlapping
 	// fences could starve writes.
-	fencePatience = 50 * time.Millisecond
+	maxFenceDelay = 50 * time.Millisecond
 	// maxCompared bounds the key comparisons between a read and the commands in flight. Beyond it, the reader just
 	// waits for them.
 	maxCompared = 2048
@@ -124,23 +124,23 @@ type Entry struct {
 //   - Every accepted command gets exactly one outcome.
 type Scheduler struct {
 	limits Limits
-	memory Memory
+	state  VolatileState
 
-	queue    []*Proposal
-	bytes    int         // of queue
-	fenced   []*Proposal // held back by fences, in arrival order
-	fencedBy int         // total size of fenced
-	deferred []*Proposal // in arrival order
-	urgent   int         // callers waiting for locks, which a deferred command may release
-	followed bool        // an upcoming command needs the deferred ones ahead of it
-	order    uint64
-	paused   time.Time // nothing is proposed before this time
+	queue       []*Proposal
+	bytes       int         // of queue
+	fenced      []*Proposal // held back by fences, in arrival order
+	fencedBytes int         // total size of fenced
+	deferred    []*Proposal // in arrival order
+	lockWaiters int         // callers waiting for locks, which a deferred command may release
+	followed    bool        // an upcoming command needs the deferred ones ahead of it
+	order       uint64
+	paused      time.Time // nothing is proposed before this time
 
-	flying  []*Entry
-	rounds  *Rounds // shared by the node's schedulers
-	counted int     // commands of queue that rounds has counted
-	waiting []waiting
-	told    []Outcome
+	inflight []*Entry
+	rounds   *Rounds // shared by the node's schedulers
+	counted  int     // commands of queue that rounds has counted
+	waiting  []waiting
+	outcomes []Outcome
 }
 
 // waiting is a reader that waits until the first upto entries have finished.
@@ -158,7 +158,7 @@ type Outcome struct {
 }
 
 // Deliver calls the callback of the proposal or the reader.
-func (o *Outcome) Tell() {
+func (o *Outcome) Deliver() {
 	if o.wait != nil {
 		o.wait(o.err)
 		return
@@ -173,35 +173,35 @@ func NewScheduler(l Limits, r *Rounds) *Scheduler {
 
 // Outcomes returns the outcomes that were decided since the last call.
 func (s *Scheduler) Outcomes() []Outcome {
-	told := s.told
-	s.told = nil
-	return told
+	outcomes := s.outcomes
+	s.outcomes = nil
+	return outcomes
 }
 
-func (s *Scheduler) tell(p *Proposal, r fsm.Result, err error) {
-	s.told = append(s.told, Outcome{proposal: p, result: r, err: err})
+func (s *Scheduler) addOutcome(p *Proposal, r fsm.Result, err error) {
+	s.outcomes = append(s.outcomes, Outcome{proposal: p, result: r, err: err})
 }
 
 // Term returns the term in which this node serves as leader, or 0.
-func (s *Scheduler) Term() uint64 { return s.memory.Term() }
+func (s *Scheduler) Term() uint64 { return s.state.Term() }
 
 // Floor is the largest timestamp that this leader or an earlier one may have assigned or closed.
-func (s *Scheduler) Floor() hlc.Timestamp { return s.memory.Floor() }
+func (s *Scheduler) Floor() hlc.Timestamp { return s.state.Floor() }
 
 // Open starts a term with the state machine's clock and ceiling.
 func (s *Scheduler) Open(term uint64, clock, ceiling hlc.Timestamp) {
-	s.memory.Open(term, clock, ceiling)
+	s.state.Open(term, clock, ceiling)
 	s.paused = time.Time{}
 	s.unfence()
 }
 
 // Shut ends the term. Commands that were not proposed, and waiting readers, fail with err.
 func (s *Scheduler) Shut(err error) {
-	s.memory.Shut()
+	s.state.Shut()
 	for _, p := range slices.Concat(s.queue, s.fenced, s.deferred) {
-		s.tell(p, fsm.Result{}, err)
+		s.addOutcome(p, fsm.Result{}, err)
 	}
-	s.queue, s.fenced, s.deferred, s.bytes, s.fencedBy = nil, nil, nil, 0, 0
+	s.queue, s.fenced, s.deferred, s.bytes, s.fencedBytes = nil, nil, nil, 0, 0
 	s.count()
 	s.breakWaits(err)
 }
@@ -209,7 +209,7 @@ func (s *Scheduler) Shut(err error) {
 // breakWaits fails all waiting readers, because the entries that they wait for may never be applied.
 func (s *Scheduler) breakWaits(err error) {
 	for _, w := range s.waiting {
-		s.told = append(s.told, Outcome{wait: w.done, err: err})
+		s.outcomes = append(s.outcomes, Outcome{wait: w.done, err: err})
 	}
 	s.waiting = nil
 }
@@ -221,7 +221,7 @@ func (s *Scheduler) Add(props []*Proposal, essential bool) (taken int) {
 		return 0
 	}
 	if s.followed {
-		s.Hurry()
+		s.FlushDeferred()
 	}
 	for i, p := range props {
 		commands, bytes := s.Queued()
@@ -235,10 +235,10 @@ func (s *Scheduler) Add(props []*Proposal, essential bool) (taken int) {
 
 // enqueue appends a proposal to the queue, or to fenced if a fence covers it.
 func (s *Scheduler) enqueue(p *Proposal) {
-	if s.memory.Fenced(&p.Command) {
+	if s.state.Fenced(&p.Command) {
 		p.fenced = true
 		s.fenced = append(s.fenced, p)
-		s.fencedBy += p.Size
+		s.fencedBytes += p.Size
 		return
 	}
 	s.order++
@@ -257,22 +257,22 @@ func (s *Scheduler) Defer(p *Proposal) bool {
 	}
 	s.deferred = append(s.deferred, p)
 	// All deferred commands share an entry, so one with much index work cannot stay among them.
-	if s.urgent > 0 || len(s.deferred) >= s.limits.Commands/2 || p.IndexBytes > maxIndexBytes/s.limits.Commands {
-		s.Hurry()
+	if s.lockWaiters > 0 || len(s.deferred) >= s.limits.Commands/2 || p.IndexBytes > maxIndexBytes/s.limits.Commands {
+		s.FlushDeferred()
 	}
 	return true
 }
 
 // AddLockWaiters adjusts the number of callers that wait for locks in the group. While there are any, no command is
 // deferred.
-func (s *Scheduler) Urge(callers int) {
-	if s.urgent += callers; callers > 0 {
-		s.Hurry()
+func (s *Scheduler) AddLockWaiters(callers int) {
+	if s.lockWaiters += callers; callers > 0 {
+		s.FlushDeferred()
 	}
 }
 
 // FlushDeferred moves the deferred commands to the queue.
-func (s *Scheduler) Hurry() {
+func (s *Scheduler) FlushDeferred() {
 	for _, p := range s.deferred {
 		s.enqueue(p)
 	}
@@ -291,12 +291,12 @@ func (s *Scheduler) Releases(id txn.ID, partition placement.PartitionID) bool {
 		return true
 	}
 	return slices.ContainsFunc(s.queue[:min(len(s.queue), s.limits.Commands)], releases) ||
-		slices.ContainsFunc(s.flying, func(e *Entry) bool { return !e.abandoned && slices.ContainsFunc(e.Proposals, releases) })
+		slices.ContainsFunc(s.inflight, func(e *Entry) bool { return !e.abandoned && slices.ContainsFunc(e.Proposals, releases) })
 }
 
 // Queued returns the number and size of the queued and fenced commands.
 func (s *Scheduler) Queued() (commands, bytes int) {
-	return len(s.queue) + len(s.fenced), s.bytes + s.fencedBy
+	return len(s.queue) + len(s.fenced), s.bytes + s.fencedBytes
 }
 
 // Fenced returns how many commands the fences hold back.
@@ -314,11 +314,11 @@ func (s *Scheduler) Due(now time.Time) bool {
 		s.ExpireFences(now)
 	}
 	s.count()
-	if s.Term() == 0 || now.Before(s.paused) || len(s.flying) >= entriesInFlight {
+	if s.Term() == 0 || now.Before(s.paused) || len(s.inflight) >= entriesInFlight {
 		return false
 	}
 	if len(s.deferred) > 0 && now.Sub(s.deferred[0].Since) >= s.limits.Defer {
-		s.Hurry()
+		s.FlushDeferred()
 		s.count()
 	}
 	switch {
@@ -328,7 +328,7 @@ func (s *Scheduler) Due(now time.Time) bool {
 		return true
 	}
 	open, _ := s.rounds.open(now)
-	return open && len(s.flying) == 0
+	return open && len(s.inflight) == 0
 }
 
 // Next returns the entry to propose now, or nil. It assigns the commands' timestamps, which ascend in log order and
@@ -382,14 +382,14 @@ func (s *Scheduler) Next(now time.Time, clock func() hlc.Timestamp) *Entry {
 	}
 	s.queue, e.callers = slices.Delete(s.queue, 0, n), n
 	s.count()
-	if joins && len(s.flying) == 0 {
+	if joins && len(s.inflight) == 0 {
 		e.round = s.rounds.start(now, n)
 	}
 	for _, p := range e.Proposals {
-		p.Command.Time = s.memory.Assign(clock())
+		p.Command.Time = s.state.Assign(clock())
 	}
-	s.flying = append(s.flying, e)
-	s.memory.Send()
+	s.inflight = append(s.inflight, e)
+	s.state.Send()
 	return e
 }
 
@@ -402,7 +402,7 @@ func (s *Scheduler) Wake(now time.Time) (at time.Time) {
 	}
 	if now.Before(s.paused) {
 		sooner(s.paused)
-	} else if len(s.queue) > 0 && len(s.flying) == 0 {
+	} else if len(s.queue) > 0 && len(s.inflight) == 0 {
 		_, at := s.rounds.open(now)
 		sooner(at)
 	}
@@ -410,30 +410,30 @@ func (s *Scheduler) Wake(now time.Time) (at time.Time) {
 		sooner(s.deferred[0].Since.Add(s.limits.Defer))
 	}
 	if len(s.fenced) > 0 {
-		sooner(s.memory.FencedUntil())
+		sooner(s.state.FencedUntil())
 	}
 	return at
 }
 
 // OnApplied records that an entry was applied, with the results of its commands.
-func (s *Scheduler) Land(e *Entry, now time.Time, results []fsm.Result) {
+func (s *Scheduler) OnApplied(e *Entry, now time.Time, results []fsm.Result) {
 	s.remove(e)
 	if e.round != 0 {
-		s.rounds.land(e.round, now)
+		s.rounds.applied(e.round, now)
 	}
-	s.memory.Land()
+	s.state.Finish()
 	s.waiting = slices.DeleteFunc(s.waiting, func(w waiting) bool {
-		landed := s.memory.Landed(w.upto)
-		if landed {
-			s.told = append(s.told, Outcome{wait: w.done})
+		drained := s.state.Finished(w.upto)
+		if drained {
+			s.outcomes = append(s.outcomes, Outcome{wait: w.done})
 		}
-		return landed
+		return drained
 	})
 	if e.abandoned {
 		return
 	}
 	for i, p := range e.Proposals {
-		s.tell(p, results[i], nil)
+		s.addOutcome(p, results[i], nil)
 	}
 }
 
@@ -441,24 +441,24 @@ func (s *Scheduler) Land(e *Entry, now time.Time, results []fsm.Result) {
 // injected bug mutant.AckBeforeCommit.
 func (s *Scheduler) Acknowledge(e *Entry, results []fsm.Result) {
 	for i, p := range e.Proposals {
-		s.tell(p, results[i], nil)
+		s.addOutcome(p, results[i], nil)
 	}
 	e.abandoned = true
 }
 
 // OnRejected records that an entry will never be applied. Its commands fail with err. Waiting readers fail with
 // broken, and must retry.
-func (s *Scheduler) Refuse(e *Entry, err, broken error) {
+func (s *Scheduler) OnRejected(e *Entry, err, broken error) {
 	s.remove(e)
-	s.memory.Land()
+	s.state.Finish()
 	s.fail(e, err, broken)
 }
 
 // OnUnknown records that an entry may or may not be applied. Its commands fail with err, and waiting readers with
 // broken.
-func (s *Scheduler) Lose(e *Entry, err, broken error) {
+func (s *Scheduler) OnUnknown(e *Entry, err, broken error) {
 	s.remove(e)
-	s.memory.Lose(e.Term)
+	s.state.FinishUnknown(e.Term)
 	s.fail(e, err, broken)
 }
 
@@ -468,23 +468,23 @@ func (s *Scheduler) fail(e *Entry, err, broken error) {
 		return
 	}
 	for _, p := range e.Proposals {
-		s.tell(p, fsm.Result{}, err)
+		s.addOutcome(p, fsm.Result{}, err)
 	}
 }
 
 // Requeue records that raft rejected an entry because of a leadership transfer. Its commands return to the queue. If
 // the transfer fails they are proposed again; otherwise Shut fails them. The commands of an entry from another term
 // fail with err.
-func (s *Scheduler) Return(e *Entry, now time.Time, err, broken error) {
+func (s *Scheduler) Requeue(e *Entry, now time.Time, err, broken error) {
 	if e.abandoned || s.Term() != e.Term {
-		s.Refuse(e, err, broken)
+		s.OnRejected(e, err, broken)
 		return
 	}
 	s.remove(e)
-	s.memory.Land()
+	s.state.Finish()
 	s.breakWaits(broken)
 	// A fence may cover these commands, which were in flight when it began.
-	s.memory.Break()
+	s.state.Break()
 	s.paused = now.Add(handoverPause)
 	at, _ := slices.BinarySearchFunc(s.queue, e.Proposals[0].order, func(p *Proposal, order uint64) int { return cmp.Compare(p.order, order) })
 	s.queue = slices.Insert(s.queue, at, e.Proposals...)
@@ -498,7 +498,7 @@ func (s *Scheduler) remove(e *Entry) {
 	if e.round != 0 {
 		s.rounds.end(e.round, e.callers)
 	}
-	s.flying = slices.DeleteFunc(s.flying, func(f *Entry) bool { return f == e })
+	s.inflight = slices.DeleteFunc(s.inflight, func(f *Entry) bool { return f == e })
 }
 
 // Expire times out the commands that have waited longer than limit. Queued and fenced commands fail with late, and
@@ -508,7 +508,7 @@ func (s *Scheduler) Expire(now time.Time, limit time.Duration, late, unknown err
 		if now.Sub(p.Since) <= limit {
 			return false
 		}
-		s.tell(p, fsm.Result{}, late)
+		s.addOutcome(p, fsm.Result{}, late)
 		return true
 	}
 	s.queue = slices.DeleteFunc(s.queue, func(p *Proposal) bool {
@@ -521,11 +521,11 @@ func (s *Scheduler) Expire(now time.Time, limit time.Duration, late, unknown err
 	s.fenced = slices.DeleteFunc(s.fenced, func(p *Proposal) bool {
 		gone := old(p)
 		if gone {
-			s.fencedBy -= p.Size
+			s.fencedBytes -= p.Size
 		}
 		return gone
 	})
-	for _, e := range s.flying {
+	for _, e := range s.inflight {
 		if !e.abandoned && now.Sub(e.Since) > limit {
 			s.fail(e, unknown, unknown)
 			e.abandoned = true
@@ -538,18 +538,18 @@ func (s *Scheduler) Expire(now time.Time, limit time.Duration, late, unknown err
 //
 // If drained is set, every write at or below ts that the reader must see is applied. Otherwise that holds when done
 // is called with nil. ok is false if this node cannot close timestamps.
-func (s *Scheduler) Promise(ts hlc.Timestamp, keys []fsm.ReadKey, done func(error)) (landed, ok bool) {
-	upto, ok := s.memory.Promise(ts)
+func (s *Scheduler) CloseTimestamp(ts hlc.Timestamp, keys []fsm.ReadKey, done func(error)) (drained, ok bool) {
+	upto, ok := s.state.CloseTimestamp(ts)
 	if !ok {
 		return false, false
 	}
-	return s.await(upto-s.apart(ts, keys), done), true
+	return s.await(upto-s.skippable(ts, keys), done), true
 }
 
 // await reports whether the first upto entries have finished. If not, it arranges for done to be called when they
 // have.
-func (s *Scheduler) await(upto uint64, done func(error)) (landed bool) {
-	if s.memory.Landed(upto) {
+func (s *Scheduler) await(upto uint64, done func(error)) (drained bool) {
+	if s.state.Finished(upto) {
 		return true
 	}
 	s.waiting = append(s.waiting, waiting{upto, done})
@@ -558,9 +558,9 @@ func (s *Scheduler) await(upto uint64, done func(error)) (landed bool) {
 
 // skippable returns how many of the newest entries in flight a reader of keys at ts need not wait for. An unknown
 // outcome is not handled per key: it fails all waiting readers, and no more timestamps are closed.
-func (s *Scheduler) apart(ts hlc.Timestamp, keys []fsm.ReadKey) (n uint64) {
+func (s *Scheduler) skippable(ts hlc.Timestamp, keys []fsm.ReadKey) (n uint64) {
 	compared := 0
-	for _, e := range slices.Backward(s.flying) {
+	for _, e := range slices.Backward(s.inflight) {
 		if e.abandoned {
 			break // its callers own the commands again
 		}
@@ -582,12 +582,12 @@ func (s *Scheduler) apart(ts hlc.Timestamp, keys []fsm.ReadKey) (n uint64) {
 //
 // Writes that already have a timestamp are applied if drained is set, and otherwise when done is called with nil. ok
 // is false if VolatileState.Fence fails, or if writes have been fenced for too long.
-func (s *Scheduler) Fence(now time.Time, collections []placement.CollectionID, done func(error)) (token uint64, landed, ok bool) {
+func (s *Scheduler) Fence(now time.Time, collections []placement.CollectionID, done func(error)) (token uint64, drained, ok bool) {
 	s.ExpireFences(now)
 	if s.starved(now) {
 		return 0, false, false
 	}
-	token, upto, ok := s.memory.Fence(now.Add(s.limits.RoundTrip.Extend(s.limits.Fence, FenceRoundTrips)), collections)
+	token, upto, ok := s.state.Fence(now.Add(s.limits.RoundTrip.Extend(s.limits.Fence, FenceRoundTrips)), collections)
 	if !ok {
 		return 0, false, false
 	}
@@ -602,39 +602,39 @@ func (s *Scheduler) Fence(now time.Time, collections []placement.CollectionID, d
 
 // starved reports whether a fence has delayed a write for longer than maxFenceDelay.
 func (s *Scheduler) starved(now time.Time) bool {
-	patience := s.limits.RoundTrip.Extend(fencePatience, 2) // distant gateways must not lock each other out
-	late := func(p *Proposal) bool { return p.fenced && now.Sub(p.Since) > patience }
+	limit := s.limits.RoundTrip.Extend(maxFenceDelay, 2) // distant gateways must not lock each other out
+	late := func(p *Proposal) bool { return p.fenced && now.Sub(p.Since) > limit }
 	return slices.ContainsFunc(s.fenced, late) || slices.ContainsFunc(s.queue, late)
 }
 
 // CloseAndRelease ends a fence and closes a timestamp. It queues the closing command ahead of the fenced writes. So
 // that command precedes them in the log, in the fence's term, or is never committed. It returns false if the fence
 // was already broken: by expiry, the end of the term or an entry with an unknown outcome.
-func (s *Scheduler) Redeem(term, token uint64, now time.Time, promise *Proposal) bool {
-	if !s.memory.Redeem(term, token, now, promise.Command.Promise.To) {
+func (s *Scheduler) CloseAndRelease(term, token uint64, now time.Time, closing *Proposal) bool {
+	if !s.state.CloseAndRelease(term, token, now, closing.Command.CloseTimestamp.To) {
 		return false
 	}
-	s.enqueue(promise)
+	s.enqueue(closing)
 	s.unfence()
 	return true
 }
 
 // Release ends a fence without closing a timestamp.
 func (s *Scheduler) Release(term, token uint64) {
-	s.memory.Release(term, token)
+	s.state.Release(term, token)
 	s.unfence()
 }
 
 // ExpireFences ends the fences that have expired.
 func (s *Scheduler) ExpireFences(now time.Time) {
-	s.memory.Expire(now)
+	s.state.Expire(now)
 	s.unfence()
 }
 
 // unfence queues the commands that no fence covers anymore.
 func (s *Scheduler) unfence() {
 	fenced := s.fenced
-	s.fenced, s.fencedBy = nil, 0
+	s.fenced, s.fencedBytes = nil, 0
 	for _, p := range fenced {
 		s.enqueue(p)
 	}

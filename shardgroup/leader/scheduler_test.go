@@ -74,7 +74,7 @@ func (b *bench) has(e *Entry, want string) {
 func (b *bench) hears(want ...string) {
 	b.t.Helper()
 	for _, o := range b.s.Outcomes() {
-		o.Tell()
+		o.Deliver()
 	}
 	if !slices.Equal(b.told, want) {
 		b.t.Fatalf("callers were told %q, want %q", b.told, want)
@@ -98,10 +98,10 @@ func TestSchedulerFills(t *testing.T) {
 	b.has(second, "b c d e")
 	b.add("g", "h", "i", "j")
 	b.has(b.next(), "nothing")
-	b.s.Land(first, b.now, results(first))
+	b.s.OnApplied(first, b.now, results(first))
 	b.hears("a: <nil>")
 	b.has(b.next(), "f g h i")
-	b.s.Land(second, b.now, results(second))
+	b.s.OnApplied(second, b.now, results(second))
 	b.hears("b: <nil>", "c: <nil>", "d: <nil>", "e: <nil>")
 
 	b = newBench(t, Limits{Bytes: 100, SecondBytes: 50})
@@ -126,24 +126,24 @@ func TestSchedulerDefers(t *testing.T) {
 	b.add("a")
 	e := b.next()
 	b.has(e, "resolve a")
-	b.s.Land(e, b.now, results(e))
+	b.s.OnApplied(e, b.now, results(e))
 	b.hears("resolve: <nil>", "a: <nil>")
 
 	later("forget")
 	b.now = b.now.Add(10 * time.Millisecond)
 	e = b.next()
 	b.has(e, "forget")
-	b.s.Land(e, b.now, results(e))
+	b.s.OnApplied(e, b.now, results(e))
 	b.hears("forget: <nil>")
 
 	later("resolve")
-	b.s.Urge(1)
+	b.s.AddLockWaiters(1)
 	e = b.next()
 	b.has(e, "resolve")
-	b.s.Land(e, b.now, results(e))
+	b.s.OnApplied(e, b.now, results(e))
 	later("another")
 	b.has(b.next(), "another")
-	b.s.Urge(-1)
+	b.s.AddLockWaiters(-1)
 	later("patient")
 	b.has(b.next(), "nothing")
 	b.s.Shut(errGone)
@@ -176,7 +176,9 @@ func TestSchedulerBounds(t *testing.T) {
 func TestSchedulerFates(t *testing.T) {
 	b := newBench(t, Limits{Second: 1})
 	waits := func(name string, ts hlc.Timestamp, keys []fsm.ReadKey) (landed, ok bool) {
-		return b.s.Promise(ts, keys, func(err error) { b.told = append(b.told, fmt.Sprintf("%s: %v", name, err)) })
+		return b.s.CloseTimestamp(ts, keys, func(err error) {
+			b.told = append(b.told, fmt.Sprintf("%s: %v", name, err))
+		})
 	}
 	b.add("a")
 	first := b.next()
@@ -192,16 +194,16 @@ func TestSchedulerFates(t *testing.T) {
 	if landed, _ := waits("reader of a", far, []fsm.ReadKey{{Collection: 1, ID: "a"}}); landed {
 		t.Fatal("a reader of a document that is being written does not wait")
 	}
-	b.s.Land(first, b.now, results(first))
+	b.s.OnApplied(first, b.now, results(first))
 	b.hears("reader of a: <nil>", "a: <nil>")
-	b.s.Land(second, b.now, results(second))
+	b.s.OnApplied(second, b.now, results(second))
 	b.hears("reader: <nil>", "b: <nil>")
 
 	// A rejection is a known outcome, so timestamps may still be closed.
 	b.add("c")
 	e := b.next()
 	waits("reader", e.Proposals[0].Command.Time, nil)
-	b.s.Refuse(e, errGone, errBroken)
+	b.s.OnRejected(e, errGone, errBroken)
 	b.hears("reader: broken", "c: gone")
 	if _, ok := waits("reader", far+100, nil); !ok {
 		t.Fatal("an entry that is certainly not applied ends the promises")
@@ -211,7 +213,7 @@ func TestSchedulerFates(t *testing.T) {
 	b.add("d")
 	e = b.next()
 	b.add("e")
-	b.s.Return(e, b.now, errGone, errBroken)
+	b.s.Requeue(e, b.now, errGone, errBroken)
 	b.has(b.next(), "nothing")
 	at := b.s.Wake(b.now)
 	if at.IsZero() {
@@ -226,12 +228,12 @@ func TestSchedulerFates(t *testing.T) {
 	b.now = b.now.Add(time.Hour)
 	b.s.Expire(b.now, time.Second, errGone, errBroken)
 	b.hears("f: gone", "d: broken", "e: broken")
-	b.s.Lose(e, errGone, errBroken)
+	b.s.OnUnknown(e, errGone, errBroken)
 	b.hears()
 	if _, ok := waits("reader", far+200, nil); ok {
 		t.Fatal("promised beside an entry that may yet be applied")
 	}
-	b.s.Return(&Entry{Term: 2, Proposals: []*Proposal{b.command("old", 1, 1)}}, b.now, errGone, errBroken)
+	b.s.Requeue(&Entry{Term: 2, Proposals: []*Proposal{b.command("old", 1, 1)}}, b.now, errGone, errBroken)
 	b.hears("old: gone")
 }
 
@@ -247,21 +249,21 @@ func TestSchedulerFences(t *testing.T) {
 	b.s.Add([]*Proposal{b.command("elsewhere", 2, 10)}, false)
 	e := b.next()
 	b.has(e, "elsewhere")
-	b.s.Land(e, b.now, results(e))
+	b.s.OnApplied(e, b.now, results(e))
 	far := e.Proposals[0].Command.Time + 1000
 	promise := b.command("promise", 0, 10)
-	promise.Command = fsm.Command{Promise: &fsm.Promise{To: far}}
-	if b.s.Redeem(2, token, b.now, promise) {
+	promise.Command = fsm.Command{CloseTimestamp: &fsm.CloseTimestamp{To: far}}
+	if b.s.CloseAndRelease(2, token, b.now, promise) {
 		t.Fatal("promised by a fence of another term")
 	}
-	if !b.s.Redeem(3, token, b.now, promise) {
+	if !b.s.CloseAndRelease(3, token, b.now, promise) {
 		t.Fatal("an unbroken fence cannot be redeemed")
 	}
 	e = b.next()
 	if len(e.Proposals) != 3 || e.Proposals[0] != promise || e.Proposals[1].Command.Time <= far {
 		t.Fatalf("%d commands, the first at %d, the next at %d, promised was %d", len(e.Proposals), e.Proposals[0].Command.Time, e.Proposals[1].Command.Time, far)
 	}
-	b.s.Land(e, b.now, results(e))
+	b.s.OnApplied(e, b.now, results(e))
 	b.hears("elsewhere: <nil>", "promise: <nil>", "queued: <nil>", "a: <nil>")
 
 	// It expires without any call.
@@ -270,7 +272,7 @@ func TestSchedulerFences(t *testing.T) {
 	}
 	b.add("b")
 	b.has(b.next(), "nothing")
-	if _, _, ok := b.s.Fence(b.now.Add(fencePatience+1), nil, nil); ok {
+	if _, _, ok := b.s.Fence(b.now.Add(maxFenceDelay+1), nil, nil); ok {
 		t.Fatal("a write that was fenced for long is fenced again")
 	}
 	if b.now = b.s.Wake(b.now); b.now.IsZero() {
@@ -299,7 +301,7 @@ func TestSchedulerSeparatesBuildsFromMoves(t *testing.T) {
 			if e == nil || len(e.Proposals) != 2 {
 				t.Fatalf("the entry is %+v, want one step and one write", e)
 			}
-			b.s.Land(e, b.now, results(e))
+			b.s.OnApplied(e, b.now, results(e))
 			b.now = b.now.Add(time.Second)
 		}
 	}

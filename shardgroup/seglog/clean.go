@@ -13,14 +13,14 @@ const (
 	// keepFree is how many free segments are kept for reuse, in addition to the prepared one.
 	keepFree = 4
 	// relocateBytes bounds one relocation step, so that concurrent appends are delayed only briefly.
-	carryBytes = 256 << 10
+	relocateBytes = 256 << 10
 	// cheapFraction: the oldest segment is relocated at once if at most 1/cheapFraction of it is live.
-	cheap = 16
+	cheapFraction = 16
 	// slack is how many segments of garbage are tolerated, beyond twice the live data, before relocation starts.
 	slack = 4
 	// stallSlack is how many segments, beyond three times the live data, make appends wait for the cleaner. See
 	// measureLocked.
-	crowd = 2 * slack
+	stallSlack = 2 * slack
 	// prepareAgain is the retry interval for preparing a segment when there is no space.
 	prepareAgain = 100 * time.Millisecond
 )
@@ -39,8 +39,8 @@ func (l *Log) segmentBytesLocked() int64 {
 // measureLocked decides whether appends must stall for the cleaner. The cleaner's own threshold is lower, so during a
 // stall it always has something to free.
 func (l *Log) measureLocked() {
-	total, live := l.table.spread()
-	l.crowded = total > 3*live+crowd*l.segmentBytesLocked()
+	total, live := l.table.usage()
+	l.stalled = total > 3*live+stallSlack*l.segmentBytesLocked()
 	l.changed.Broadcast()
 }
 
@@ -101,7 +101,7 @@ func (l *Log) prepareNextLocked() error {
 		s, err = l.store.create(number, want, func() bool {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			return l.hurry || l.stop
+			return l.writerWaiting || l.stop
 		})
 	}
 	l.mu.Lock()
@@ -134,7 +134,7 @@ func (l *Log) clean() {
 		l.mu.Lock()
 		l.cleaning = false
 		l.measureLocked()
-		for !l.cleanDue && !l.crowded && !l.closing && l.err == nil {
+		for !l.cleanDue && !l.stalled && !l.closing && l.err == nil {
 			l.changed.Wait()
 		}
 		if l.closing || l.err != nil {
@@ -144,7 +144,7 @@ func (l *Log) clean() {
 		l.cleanDue, l.cleaning = false, true
 		// A truncation may be queued or being written. Wait for it, so that the entries it removes are freed and not
 		// relocated.
-		pending := len(l.queue) > 0 || l.writing || l.crowded
+		pending := len(l.queue) > 0 || l.writing || l.stalled
 		l.mu.Unlock()
 		var err error
 		if pending {
@@ -152,7 +152,7 @@ func (l *Log) clean() {
 		}
 		for more := true; more && err == nil; {
 			if err = l.release(); err == nil {
-				more, err = l.carry()
+				more, err = l.relocate()
 			}
 		}
 		if err != nil && !errors.Is(err, ErrClosed) {
@@ -172,7 +172,7 @@ func (l *Log) release() error {
 		gone = append(gone, l.table.segs[0])
 		l.table.segs = l.table.segs[1:]
 	}
-	if l.crowded {
+	if l.stalled {
 		l.measureLocked()
 	}
 	l.mu.Unlock()
@@ -192,28 +192,28 @@ func (l *Log) release() error {
 // relocate copies some live records from the oldest segment to the newest. It does so if the log uses much more disk
 // than its live data, if little of that segment is live, or for Rewrite. Outside Rewrite each copied byte frees at
 // least one, so the work is bounded by the bytes appended.
-func (l *Log) carry() (more bool, err error) {
+func (l *Log) relocate() (more bool, err error) {
 	type item struct {
 		group uint32
 		index uint64
-		place place
+		place position
 	}
 	var items []item
 	l.mu.Lock()
 	oldest := l.table.segs[0]
-	total, live := l.table.spread()
-	wasteful := total > 2*live+slack*l.segmentBytesLocked() || oldest.live <= oldest.records/cheap || oldest.number <= l.stale
+	total, live := l.table.usage()
+	wasteful := total > 2*live+slack*l.segmentBytesLocked() || oldest.live <= oldest.records/cheapFraction || oldest.number <= l.stale
 	if len(l.table.segs) < 2 || oldest.live == 0 || !wasteful {
 		defer l.mu.Unlock()
 		return len(l.table.segs) > 1 && oldest.live == 0, nil
 	}
 	number, size := uint32(oldest.number), 0
 	for id, g := range l.table.groups {
-		if g.cutting > 0 {
+		if g.truncating > 0 {
 			continue
 		}
-		for i, p := range g.places {
-			if p.seg == number && size < carryBytes {
+		for i, p := range g.positions {
+			if p.seg == number && size < relocateBytes {
 				items = append(items, item{id, g.base + uint64(i), p})
 				size += entryHeader + int(p.size)
 			}
@@ -244,11 +244,11 @@ func (l *Log) carry() (more bool, err error) {
 		// in flight: a copy after the truncation record would resurrect the entry.
 		g := l.table.group(it.group)
 		_, p, ok := l.table.find(it.group, it.index)
-		if !ok || p != it.place || g.cutting > 0 || payloads[i] == nil {
+		if !ok || p != it.place || g.truncating > 0 || payloads[i] == nil {
 			continue
 		}
 		at := len(b.buf)
-		b.buf = append(beginEntry(b.buf, recCarried, it.group, it.index), payloads[i]...)
+		b.buf = append(beginEntry(b.buf, recRelocated, it.group, it.index), payloads[i]...)
 		finishEntry(b.buf, at)
 	}
 	for k, r := range l.table.keys {
@@ -258,7 +258,7 @@ func (l *Log) carry() (more bool, err error) {
 		}
 	}
 	moved = len(b.buf) - moved
-	l.stats.CarriedBytes += int64(moved)
+	l.stats.RelocatedBytes += int64(moved)
 	if err := l.waitLocked(b); err != nil {
 		return false, err
 	}

@@ -331,11 +331,11 @@ func testCrash(t *testing.T, points int, small Options) {
 					if from == m.first {
 						next.first, next.last = 0, 0
 					}
-					set(next, func() error { return l.CutBack(g, from) })
+					set(next, func() error { return l.TruncateBack(g, from) })
 				case k <= 3 && m.last > m.first && (g != 3 || r.IntN(20) == 0): // a snapshot; group 3 lags
 					upto := m.first + uint64(r.IntN(int(m.last-m.first)))
 					next.first = upto + 1
-					set(next, func() error { return l.CutFront(g, upto) })
+					set(next, func() error { return l.TruncateFront(g, upto) })
 				case k <= 5:
 					next.version++
 					set(next, func() error { return l.Update(records(g, next.version)...) })
@@ -373,7 +373,8 @@ func testCrash(t *testing.T, points int, small Options) {
 	if got := crashes.Load(); got < int64(points) {
 		t.Errorf("%d crash points, want %d", got, points)
 	}
-	if s.Reused < 50 && small.Keys == nil || s.CarriedBytes == 0 || torn.Load() == 0 || again.Load() < int64(points/4) {
+	if s.Reused < 50 && small.Keys == nil || s.RelocatedBytes == 0 || torn.Load() == 0 ||
+		again.Load() < int64(points/4) {
 		t.Errorf("the crashes did not reach everything: %+v, %d torn, %d in a recovery", s, torn.Load(), again.Load())
 	}
 }
@@ -516,7 +517,7 @@ func TestKilledWhileFreeing(t *testing.T) {
 		}
 		for i := uint64(1); err == nil; i++ {
 			if err = l.Append(1, i, payloads{payloadOf(1, i, 1, block)}); err == nil {
-				err = l.CutFront(1, i-1)
+				err = l.TruncateFront(1, i-1)
 			}
 		}
 		_ = l.Close() // only ends its goroutines: the log is broken

@@ -352,7 +352,7 @@ func TestOldBytesAreNothing(t *testing.T) {
 	finishEntry(b, batchHeader)
 	place := func(seed uint32) image {
 		c := bytes.Clone(b)
-		sealBatch(c, seed, tail.number+1, 1)
+		finishBatch(c, seed, tail.number+1, 1)
 		return m.with(tail.file, func(f []byte) []byte {
 			f = append(f[:tail.at+int(blocks(int64(tail.length)))], c...)
 			return append(f, make([]byte, block)...)
@@ -405,13 +405,13 @@ func writeV1(t *testing.T) []byte {
 		t.Fatal(err)
 	}
 	at := len(b.buf)
-	b.buf = append(beginEntry(b.buf, recCarried, 1, 6), payloadOf(1, 6, 1, 40)...)
+	b.buf = append(beginEntry(b.buf, recRelocated, 1, 6), payloadOf(1, 6, 1, 40)...)
 	finishEntry(b.buf, at)
 	b.buf = appendSet(b.buf, Key{1, 1}, []byte("one"))
 	b.buf = appendSet(b.buf, Key{2, 7}, []byte("two"))
 	b.buf = appendDelete(b.buf, Key{2, 7})
-	b.buf = appendCut(b.buf, recFront, 1, 5)
-	b.buf = appendCut(b.buf, recBack, 1, 7)
+	b.buf = appendTruncation(b.buf, recFront, 1, 5)
+	b.buf = appendTruncation(b.buf, recBack, 1, 7)
 	if err := l.waitLocked(b); err != nil {
 		t.Fatal(err)
 	}
@@ -448,9 +448,10 @@ func FuzzRecover(f *testing.F) {
 	f.Add(v1[2*block+batchHeader:][:200], []byte{}, uint64(1))
 	b := beginEntry(nil, recEntry, 1, 1)
 	finishEntry(b, 0)
-	c := beginEntry(nil, recCarried, 1, 1)
+	c := beginEntry(nil, recRelocated, 1, 1)
 	finishEntry(c, 0)
-	f.Add(b, appendCut(appendCut(appendSet(nil, Key{1, 1}, []byte("v")), recFront, 1, 1), recBack, 1, 1), uint64(1))
+	f.Add(b, appendTruncation(appendTruncation(appendSet(nil, Key{1, 1}, []byte("v")), recFront, 1, 1), recBack, 1, 1),
+		uint64(1))
 	f.Add(c, appendDelete(bytes.Clone(b), Key{1, 1}), uint64(2))
 	f.Fuzz(func(t *testing.T, one, two []byte, low uint64) {
 		seg := appendSegmentHeader(nil, formatVersion, 0, 1, 7)
@@ -458,7 +459,7 @@ func FuzzRecover(f *testing.F) {
 		for i, body := range [][]byte{one, two} {
 			at := len(seg)
 			seg = append(append(seg, make([]byte, batchHeader)...), body...)
-			sealBatch(seg[at:], seedOf(1, 7), uint64(i+1), low)
+			finishBatch(seg[at:], seedOf(1, 7), uint64(i+1), low)
 			seg = append(seg, make([]byte, blocks(int64(len(seg)))-int64(len(seg)))...)
 		}
 		fs := image{segmentName(1): seg}.fs(t)

@@ -132,24 +132,24 @@ type Log struct {
 	spare     []*batch   // guarded by mu; free list
 
 	// Segments that are not in the table, and the state of the background goroutines.
-	ready    *segment    // guarded by mu; the prepared next segment, or nil
-	hurry    bool        // guarded by mu; the writer waits for ready
-	noSpace  bool        // guarded by mu; preparing failed for lack of space or descriptors
-	due      bool        // guarded by mu; it is time to retry
-	tried    bool        // guarded by mu; reusing a free segment failed too
-	again    *time.Timer // sets due
-	released []*segment  // guarded by mu; free, and durably recorded as such
-	cleaning bool        // guarded by mu; clean is running
-	cleanDue bool        // guarded by mu
-	crowded  bool        // guarded by mu; appends wait for clean
-	stale    uint64      // guarded by mu; segments up to this number are emptied and deleted (Rewrite)
+	ready         *segment    // guarded by mu; the prepared next segment, or nil
+	writerWaiting bool        // guarded by mu; the writer waits for ready
+	noSpace       bool        // guarded by mu; preparing failed for lack of space or descriptors
+	due           bool        // guarded by mu; it is time to retry
+	tried         bool        // guarded by mu; reusing a free segment failed too
+	again         *time.Timer // sets due
+	released      []*segment  // guarded by mu; free, and durably recorded as such
+	cleaning      bool        // guarded by mu; clean is running
+	cleanDue      bool        // guarded by mu
+	stalled       bool        // guarded by mu; appends wait for clean
+	stale         uint64      // guarded by mu; segments up to this number are emptied and deleted (Rewrite)
 
 	sealed []byte // the writer's reusable buffer for encryption
 
 	stats Metrics // guarded by mu
 
 	bg    sync.WaitGroup
-	later sync.WaitGroup // the goroutines of AppendAsync
+	async sync.WaitGroup // the goroutines of AppendAsync
 }
 
 // batch is the unit of one write and one sync.
@@ -180,7 +180,7 @@ func (l *Log) Append(group uint32, first uint64, e Entries) error {
 // AppendAsync is Append without waiting. done is called once, on its own goroutine, when the entries are durable or
 // the write has failed. Until then Bounds includes them, but Read does not find them. If AppendAsync returns an
 // error, nothing was appended and done is not called.
-func (l *Log) AppendLater(group uint32, first uint64, e Entries, done func(error)) error {
+func (l *Log) AppendAsync(group uint32, first uint64, e Entries, done func(error)) error {
 	if e.Len() == 0 {
 		return errors.New("seglog: nothing to append")
 	}
@@ -189,10 +189,10 @@ func (l *Log) AppendLater(group uint32, first uint64, e Entries, done func(error
 		return err
 	}
 	w := l.joinLocked(b)
-	l.later.Add(1)
+	l.async.Add(1)
 	l.mu.Unlock()
 	go func() {
-		defer l.later.Done()
+		defer l.async.Done()
 		done(l.wait(b, w))
 	}()
 	return nil
@@ -207,7 +207,7 @@ func (l *Log) enqueue(group uint32, first uint64, e Entries) (*batch, error) {
 		}
 	}
 	l.mu.Lock()
-	l.awaitRoomLocked()
+	l.awaitCleanerLocked()
 	g := l.table.group(group)
 	if first == 0 || first > maxIndex-uint64(n) || g.last >= g.first && first != g.last+1 {
 		defer l.mu.Unlock()
@@ -233,32 +233,32 @@ func (l *Log) enqueue(group uint32, first uint64, e Entries) (*batch, error) {
 
 // awaitCleanerLocked stalls while the cleaner is too far behind. Only entries stall. Other records are small, and the
 // cleaner needs them to make progress.
-func (l *Log) awaitRoomLocked() {
-	if !l.crowded {
+func (l *Log) awaitCleanerLocked() {
+	if !l.stalled {
 		return
 	}
 	begun := time.Now()
-	for l.crowded && l.err == nil && !l.closing {
+	for l.stalled && l.err == nil && !l.closing {
 		l.changed.Wait()
 	}
-	l.stats.CrowdedSeconds += time.Since(begun).Seconds()
+	l.stats.StallSeconds += time.Since(begun).Seconds()
 }
 
 // TruncateFront removes a group's entries up to last. It does not wait for the disk. The entries may reappear after a
 // crash, unless a later operation has become durable.
-func (l *Log) CutFront(group uint32, last uint64) error {
+func (l *Log) TruncateFront(group uint32, last uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	g := l.table.groups[group]
 	if g == nil || last < g.first || g.last < g.first {
 		return nil
 	}
-	b, err := l.collectLocked(cutRecord)
+	b, err := l.collectLocked(truncationRecord)
 	if err != nil {
 		return err
 	}
-	b.buf = appendCut(b.buf, recFront, group, last)
-	g.cutting++
+	b.buf = appendTruncation(b.buf, recFront, group, last)
+	g.truncating++
 	if last >= g.last {
 		g.first, g.last = 1, 0
 	} else {
@@ -271,20 +271,20 @@ func (l *Log) CutFront(group uint32, last uint64) error {
 }
 
 // TruncateBack removes a group's entries from index first on, and returns when that is durable.
-func (l *Log) CutBack(group uint32, first uint64) error {
+func (l *Log) TruncateBack(group uint32, first uint64) error {
 	l.mu.Lock()
 	g := l.table.groups[group]
 	if g == nil || first > g.last || g.last < g.first {
 		l.mu.Unlock()
 		return nil
 	}
-	b, err := l.collectLocked(cutRecord)
+	b, err := l.collectLocked(truncationRecord)
 	if err != nil {
 		l.mu.Unlock()
 		return err
 	}
-	b.buf = appendCut(b.buf, recBack, group, first)
-	g.cutting++
+	b.buf = appendTruncation(b.buf, recBack, group, first)
+	g.truncating++
 	if first <= g.first {
 		g.first, g.last = 1, 0
 	} else {
@@ -386,10 +386,10 @@ func (l *Log) Recent(group uint32, bytes int64) uint64 {
 
 // SuffixWithin returns the first index of the longest suffix of a group's log that has at most the given bytes. It
 // returns the last index plus one if the last entry is larger.
-func (l *Log) Short(group uint32, bytes int64) uint64 {
+func (l *Log) SuffixWithin(group uint32, bytes int64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.table.short(group, bytes)
+	return l.table.suffixWithin(group, bytes)
 }
 
 // Read reads an entry. The caller owns the returned bytes.
@@ -574,7 +574,7 @@ func (l *Log) writeBatchLocked(b *batch) error {
 		l.sealed = appendSealed(slices.Grow(l.sealed[:0], int(size))[:batchHeader], seg.cipher, b.buf[batchHeader:])
 		buf = &l.sealed
 	}
-	sealBatch(*buf, seg.seed, number, low)
+	finishBatch(*buf, seg.seed, number, low)
 	*buf = append(*buf, noBytes[:size-int64(n)]...)
 	stored := *buf
 	if cap(l.sealed) > maxBatch {
@@ -613,11 +613,11 @@ var noBytes [block]byte
 // switchLocked switches to the prepared segment, and waits for it if necessary.
 func (l *Log) switchLocked() (*segment, error) {
 	for l.ready == nil && l.err == nil {
-		l.hurry = true
+		l.writerWaiting = true
 		l.changed.Broadcast()
 		l.changed.Wait()
 	}
-	l.hurry = false
+	l.writerWaiting = false
 	if l.err != nil {
 		return nil, l.err
 	}
@@ -703,7 +703,7 @@ func (l *Log) Close() error {
 	l.changed.Broadcast()
 	l.mu.Unlock()
 	l.bg.Wait()
-	l.later.Wait()
+	l.async.Wait()
 	l.again.Stop()
 	return errors.Join(err, l.closeFiles())
 }

@@ -128,7 +128,7 @@ func TestLogKeeps(t *testing.T) {
 		look()
 	}
 	// Truncate both ends, append, and check again after each reopen.
-	if err := errors.Join(l.CutFront(1, 4), l.CutBack(1, 9), l.CutFront(2, 102), l.CutFront(7, 7), l.CutBack(7, 7), l.CutBack(2, 1)); err != nil {
+	if err := errors.Join(l.TruncateFront(1, 4), l.TruncateBack(1, 9), l.TruncateFront(2, 102), l.TruncateFront(7, 7), l.TruncateBack(7, 7), l.TruncateBack(2, 1)); err != nil {
 		t.Fatal(err)
 	}
 	put(t, l, 2, 7, 2, 10) // an empty log begins anywhere, lower too
@@ -139,7 +139,7 @@ func TestLogKeeps(t *testing.T) {
 		shut(t, l)
 		l = open(t, fs, small)
 	}
-	if err := l.CutBack(1, 1); err != nil { // everything
+	if err := l.TruncateBack(1, 1); err != nil { // everything
 		t.Fatal(err)
 	}
 	has(t, l, 1, 0, 0, 0)
@@ -281,7 +281,7 @@ func TestSegmentsComeAround(t *testing.T) {
 	for i := uint64(1); i <= 2000; i++ {
 		put(t, l, 1, i, 1, 700)
 		if i%20 == 0 {
-			if err := l.CutFront(1, i-10); err != nil {
+			if err := l.TruncateFront(1, i-10); err != nil {
 				t.Fatal(err)
 			}
 			// Freeing is not waited for by appends; here it is.
@@ -298,10 +298,10 @@ func TestSegmentsComeAround(t *testing.T) {
 	has(t, l, 9, 1, 3, 700)
 	has(t, l, 1, 1991, 2000, 700)
 	m := l.Metrics()
-	if m.Reused < 100 || m.CarriedBytes < 2100 {
+	if m.Reused < 100 || m.RelocatedBytes < 2100 {
 		t.Errorf("%+v: segments were not used again, or nothing was carried forward", m)
 	}
-	if m.CarriedBytes > m.WrittenBytes/10 {
+	if m.RelocatedBytes > m.WrittenBytes/10 {
 		t.Errorf("%+v: too much was carried forward", m)
 	}
 	for range 2 {
@@ -324,7 +324,7 @@ func TestCutFreesIdleLog(t *testing.T) {
 	for i := uint64(101); i <= 150; i++ {
 		put(t, l, 1, i, 1, 1000)
 	}
-	if err := l.CutFront(1, 150); err != nil {
+	if err := l.TruncateFront(1, 150); err != nil {
 		t.Fatal(err)
 	}
 	l.mu.Lock()
@@ -345,7 +345,7 @@ func TestCutWithAppendFreesIdleLog(t *testing.T) {
 		for i := uint64(1); i <= 100; i++ {
 			put(t, l, 1, i, 1, 1000)
 		}
-		if err := l.CutFront(1, 100); err != nil {
+		if err := l.TruncateFront(1, 100); err != nil {
 			t.Fatal(err)
 		}
 		put(t, l, 1, 101, 1, 1000)
@@ -488,7 +488,7 @@ func TestCarryMeetsCut(t *testing.T) {
 	}()
 	for next := uint64(1); !carrying(); next++ { // nothing else reads
 		put(t, l, 1, next, 1, 3000)
-		if err := l.CutFront(1, next); err != nil {
+		if err := l.TruncateFront(1, next); err != nil {
 			t.Fatal(err)
 		}
 		// Appends wait for a cleaner that is behind, and it is to be held up.
@@ -499,7 +499,7 @@ func TestCarryMeetsCut(t *testing.T) {
 		l.mu.Unlock()
 	}
 	<-woken
-	if err := l.CutBack(9, 2); err != nil {
+	if err := l.TruncateBack(9, 2); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Append(9, 2, payloads{[]byte("new")}); err != nil {
@@ -510,7 +510,7 @@ func TestCarryMeetsCut(t *testing.T) {
 	for (l.cleanDue || l.cleaning) && l.err == nil {
 		l.changed.Wait()
 	}
-	if l.stats.CarriedBytes == 0 {
+	if l.stats.RelocatedBytes == 0 {
 		t.Error("nothing was carried forward")
 	}
 	l.mu.Unlock()
@@ -549,7 +549,7 @@ func TestAppendsWaitForCleaner(t *testing.T) {
 				// Every fourth entry stays, so that each segment has some of it.
 				put(t, l, 10+w, i, 1, 700)
 				put(t, l, w, i, 1, 3000)
-				if err := l.CutFront(w, i); err != nil {
+				if err := l.TruncateFront(w, i); err != nil {
 					t.Error(err)
 				}
 				appended.Add(1)
@@ -558,17 +558,17 @@ func TestAppendsWaitForCleaner(t *testing.T) {
 	}
 	<-g.began // the cleaner stands in a read
 	l.mu.Lock()
-	for !l.crowded && appended.Load() < total {
+	for !l.stalled && appended.Load() < total {
 		l.changed.Wait()
 	}
 	l.mu.Unlock()
 	over := func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		total, live := l.table.spread()
+		total, live := l.table.usage()
 		// What was in flight when the stall began is in at most two segments, later truncations have reduced the live
 		// data, and keyed records do not stall.
-		return total > 3*(live+writers*block)+(crowd+2)*small.MaxSegment+updates*block
+		return total > 3*(live+writers*block)+(stallSlack+2)*small.MaxSegment+updates*block
 	}
 	for range updates { // each is written after what was in flight
 		if err := l.Update(Change{Key{1, 1}, []byte("not held up")}); err != nil {
@@ -583,7 +583,7 @@ func TestAppendsWaitForCleaner(t *testing.T) {
 	}
 	close(g.open)
 	wg.Wait()
-	if m := l.Metrics(); m.CrowdedSeconds == 0 || over() {
+	if m := l.Metrics(); m.StallSeconds == 0 || over() {
 		t.Errorf("%+v: nobody waited, or the log takes too much", m)
 	}
 	for w := range uint32(writers) {

@@ -6,16 +6,16 @@ type Metrics struct {
 	LiveBytes int64 // of live entries and keyed records
 	Free      int   // files that are prepared or await reuse
 
-	Appends      int64 // calls of Append
-	Batches      int64 // writes, each with one sync
-	WrittenBytes int64 // by batches, padding included
-	CarriedBytes int64 // of those, copied from old segments
-	Switches     int64 // to another segment
-	Reused       int64 // segments that were recycled
+	Appends        int64 // calls of Append
+	Batches        int64 // writes, each with one sync
+	WrittenBytes   int64 // by batches, padding included
+	RelocatedBytes int64 // of those, copied from old segments
+	Switches       int64 // to another segment
+	Reused         int64 // segments that were recycled
 
 	WriteSeconds   float64 // spent in writes and syncs
 	SlowestSeconds float64 // the slowest of them
-	CrowdedSeconds float64 // spent by appends waiting for the cleaner
+	StallSeconds   float64 // spent by appends waiting for the cleaner
 }
 
 // Metrics reads the counters.

@@ -47,17 +47,17 @@ const (
 	segmentHeader = 8 + 4 + 4 + 8 + 8 + 4
 	batchHeader   = 4 + 4 + 4 + 4 + 8 + 8 + 4
 
-	recEntry   = 1
-	recCarried = 2
-	recFront   = 3
-	recBack    = 4
-	recSet     = 5
-	recDelete  = 6
+	recEntry     = 1
+	recRelocated = 2
+	recFront     = 3
+	recBack      = 4
+	recSet       = 5
+	recDelete    = 6
 
-	entryHeader  = 1 + 4 + 8 + 4 + 4
-	cutRecord    = 1 + 4 + 8
-	setHeader    = 1 + 1 + 4 + 4
-	deleteRecord = 1 + 1 + 4
+	entryHeader      = 1 + 4 + 8 + 4 + 4
+	truncationRecord = 1 + 4 + 8
+	setHeader        = 1 + 1 + 4 + 4
+	deleteRecord     = 1 + 1 + 4
 
 	// maxIndex keeps sums of indexes from overflowing.
 	maxIndex = 1<<62 - 1
@@ -120,8 +120,8 @@ func (h *header) size() int64 { return blocks(batchHeader + int64(h.length)) }
 // blocks rounds up to whole blocks.
 func blocks(n int64) int64 { return (n + block - 1) &^ (block - 1) }
 
-// sealBatch fills in the header of a batch whose body begins at b[batchHeader].
-func sealBatch(b []byte, seed uint32, number, low uint64) {
+// finishBatch fills in the header of a batch whose body begins at b[batchHeader].
+func finishBatch(b []byte, seed uint32, number, low uint64) {
 	body := b[batchHeader:]
 	binary.BigEndian.PutUint32(b, batchMagic)
 	binary.BigEndian.PutUint32(b[4:], formatVersion<<24)
@@ -174,7 +174,7 @@ func entryCRC(e []byte) uint32 {
 
 // checkEntry verifies the group, index, length and checksum of e, an entry with its header.
 func checkEntry(e []byte, group uint32, index uint64) error {
-	if (e[0] != recEntry && e[0] != recCarried) ||
+	if (e[0] != recEntry && e[0] != recRelocated) ||
 		binary.BigEndian.Uint32(e[1:]) != group || binary.BigEndian.Uint64(e[5:]) != index ||
 		binary.BigEndian.Uint32(e[13:]) != uint32(len(e)-entryHeader) || binary.BigEndian.Uint32(e[17:]) != entryCRC(e) {
 		return fmt.Errorf("the entry on disk is %w", ErrDamaged)
@@ -182,7 +182,7 @@ func checkEntry(e []byte, group uint32, index uint64) error {
 	return nil
 }
 
-func appendCut(b []byte, kind byte, group uint32, index uint64) []byte {
+func appendTruncation(b []byte, kind byte, group uint32, index uint64) []byte {
 	b = append(b, kind)
 	b = binary.BigEndian.AppendUint32(b, group)
 	return binary.BigEndian.AppendUint64(b, index)
@@ -219,7 +219,7 @@ func decodeRecord(body []byte, at int) (r record, err error) {
 	b := body[at:]
 	r = record{kind: b[0], at: at}
 	switch r.kind {
-	case recEntry, recCarried:
+	case recEntry, recRelocated:
 		if len(b) < entryHeader {
 			return r, errBody
 		}
@@ -229,11 +229,11 @@ func decodeRecord(body []byte, at int) (r record, err error) {
 		}
 		r.len = entryHeader + int(r.size)
 	case recFront, recBack:
-		if len(b) < cutRecord {
+		if len(b) < truncationRecord {
 			return r, errBody
 		}
 		r.group, r.index = binary.BigEndian.Uint32(b[1:]), binary.BigEndian.Uint64(b[5:])
-		r.len = cutRecord
+		r.len = truncationRecord
 	case recSet:
 		if len(b) < setHeader {
 			return r, errBody

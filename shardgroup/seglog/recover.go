@@ -99,7 +99,7 @@ func (r *recovery) run() error {
 		if want := newest + 1 + uint64(len(empty)); s.number != want {
 			return fmt.Errorf("log segment %s is missing (%w)", l.store.path(segmentName(want)), ErrDamaged)
 		}
-		if err := s.prove(s.window(), block, next); err != nil {
+		if err := s.checkTorn(s.window(), block, next); err != nil {
 			return err
 		}
 		empty = append(empty, s)
@@ -117,7 +117,7 @@ func (r *recovery) list() error {
 	}
 	slices.Sort(names)
 	r.bad = make(map[uint64]error)
-	var strangers []string
+	var unknownFiles []string
 	for _, name := range names {
 		if name == tempName {
 			if err := fs.Remove(d.path(name)); err != nil {
@@ -133,7 +133,7 @@ func (r *recovery) list() error {
 			if strings.HasSuffix(strings.ToLower(name), segmentSuffix) && !strings.HasPrefix(name, ".") {
 				return fmt.Errorf("%s is named like a log segment and is none (segments are named %s; give it the name it had, or move it away if it is a copy)", name, segmentName(1))
 			}
-			strangers = append(strangers, name)
+			unknownFiles = append(unknownFiles, name)
 			continue
 		}
 		s, err := d.openSegment(number)
@@ -147,8 +147,8 @@ func (r *recovery) list() error {
 			return err
 		}
 	}
-	if len(strangers) > 0 {
-		r.l.o.Logger.Warn("files that are no part of the log are left alone", "dir", d.dir, "files", strangers)
+	if len(unknownFiles) > 0 {
+		r.l.o.Logger.Warn("files that are no part of the log are left alone", "dir", d.dir, "files", unknownFiles)
 	}
 	return r.owners()
 }
@@ -198,7 +198,7 @@ func (r *recovery) replay(last int) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := tail.prove(w, end, next); err != nil {
+	if err := tail.checkTorn(w, end, next); err != nil {
 		return 0, err
 	}
 	if torn, err := w.bytes(end, batchHeader); err == nil {
@@ -211,7 +211,7 @@ func (r *recovery) replay(last int) (uint64, error) {
 	}
 
 	// The batch that declares segments obsolete must be durable before they are removed.
-	if err := r.settle(tail, lastAt, end); err != nil {
+	if err := r.resyncLastBatch(tail, lastAt, end); err != nil {
 		return 0, err
 	}
 	// Segments below low are obsolete.
@@ -265,7 +265,7 @@ func (r *recovery) replay(last int) (uint64, error) {
 
 // resyncLastBatch rewrites and syncs the last batch. It may exist only in the page cache, and a failed sync in an
 // earlier process may have left its pages marked clean.
-func (r *recovery) settle(s *segment, at, end int64) error {
+func (r *recovery) resyncLastBatch(s *segment, at, end int64) error {
 	b := make([]byte, end-at)
 	_, err := s.file.ReadAt(b[:min(end, s.bytes)-at], at)
 	if err == nil {

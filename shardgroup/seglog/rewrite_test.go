@@ -32,7 +32,8 @@ func TestRewrite(t *testing.T) {
 	for i := range uint64(30) {
 		put(t, l, 1, i+1, 1, 3000)
 	}
-	if err := errors.Join(l.Update(Change{Key{1, 1}, []byte("a record")}), l.CutFront(1, 29), l.barrier()); err != nil {
+	if err := errors.Join(l.Update(Change{Key{1, 1}, []byte("a record")}), l.TruncateFront(1, 29),
+		l.barrier()); err != nil {
 		t.Fatal(err)
 	}
 	rewrite := func() image {

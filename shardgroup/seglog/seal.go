@@ -26,7 +26,7 @@ func (s *segment) key() crypt.KeyID {
 func sealedBytes(body []byte) (n int) {
 	for at := 0; at < len(body); {
 		r, _ := decodeRecord(body, at) // this process has encoded it
-		if r.kind == recEntry || r.kind == recCarried || r.kind == recSet {
+		if r.kind == recEntry || r.kind == recRelocated || r.kind == recSet {
 			n += crypt.Overhead
 		}
 		at += r.len
@@ -40,7 +40,7 @@ func appendSealed(b []byte, c *crypt.Cipher, body []byte) []byte {
 		r, _ := decodeRecord(body, at)
 		plain, start := body[at:at+r.len], len(b)
 		switch r.kind {
-		case recEntry, recCarried:
+		case recEntry, recRelocated:
 			b = c.Seal(append(b, plain[:entryHeader]...), plain[entryHeader:], plain[:entryContext])
 			finishEntry(b, start)
 		case recSet:

@@ -58,7 +58,7 @@ func (s *segment) grow(n int) {
 }
 
 // read reads an entry. ok is false if the segment was freed meanwhile.
-func (s *segment) read(group uint32, index uint64, p place) (payload []byte, ok bool, err error) {
+func (s *segment) read(group uint32, index uint64, p position) (payload []byte, ok bool, err error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.file == nil {
@@ -297,7 +297,7 @@ func (s *segment) scan(w *window, next, upto uint64, do func(h header, at int64,
 // checkTorn verifies that batch next, which is missing or incomplete at offset at, is a torn write and not
 // corruption. A batch is written only after the previous one is durable. So if any later batch follows, this one was
 // once intact.
-func (s *segment) prove(w *window, at int64, next uint64) error {
+func (s *segment) checkTorn(w *window, at int64, next uint64) error {
 	for i := at; i < w.size; i += block {
 		b, err := w.bytes(i, batchHeader)
 		if err != nil {

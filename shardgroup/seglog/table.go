@@ -20,7 +20,7 @@ type table struct {
 }
 
 // position is the location of an entry on disk.
-type place struct {
+type position struct {
 	seg  uint32 // number of the segment
 	off  uint32 // of the record
 	size uint32 // of the payload
@@ -31,11 +31,11 @@ type group struct {
 	// first and last are the bounds of the log, including writes in flight. first is last+1 if the log is empty.
 	first, last uint64
 
-	base    uint64  // index of positions[0]
-	places  []place // of the durable entries
-	cutting int     // truncations in flight
+	base       uint64     // index of positions[0]
+	positions  []position // of the durable entries
+	truncating int        // truncations in flight
 
-	early map[uint64]place // relocated entries below base; only during recovery
+	early map[uint64]position // relocated entries below base; only during recovery
 }
 
 // keyed is the record under a key.
@@ -77,11 +77,11 @@ func (t *table) apply(seg *segment, off int64, body []byte) error {
 
 func (t *table) applyRecord(seg *segment, off int64, r *record) error {
 	switch r.kind {
-	case recEntry, recCarried:
+	case recEntry, recRelocated:
 		if r.index == 0 || r.index > maxIndex {
 			return fmt.Errorf("an entry of group %d has index %d (%w)", r.group, r.index, ErrDamaged)
 		}
-		p := place{seg: uint32(seg.number), off: uint32(off + int64(r.at)), size: r.size}
+		p := position{seg: uint32(seg.number), off: uint32(off + int64(r.at)), size: r.size}
 		seg.grow(r.len)
 		g := t.group(r.group)
 		if r.kind == recEntry {
@@ -90,22 +90,22 @@ func (t *table) applyRecord(seg *segment, off int64, r *record) error {
 		return t.moveEntry(r.group, g, r.index, p)
 	case recFront:
 		g := t.group(r.group)
-		g.settle()
+		g.truncationApplied()
 		n := 0
-		for ; n < len(g.places) && g.base+uint64(n) <= r.index; n++ {
-			t.release(g.places[n])
+		for ; n < len(g.positions) && g.base+uint64(n) <= r.index; n++ {
+			t.release(g.positions[n])
 		}
 		g.base += uint64(n)
-		g.places = g.places[n:]
+		g.positions = g.positions[n:]
 		t.dropEarly(g, func(i uint64) bool { return i <= r.index })
 	case recBack:
 		g := t.group(r.group)
-		g.settle()
-		n := len(g.places)
+		g.truncationApplied()
+		n := len(g.positions)
 		for ; n > 0 && g.base+uint64(n-1) >= r.index; n-- {
-			t.release(g.places[n-1])
+			t.release(g.positions[n-1])
 		}
-		g.places = g.places[:n]
+		g.positions = g.positions[:n]
 		t.dropEarly(g, func(i uint64) bool { return i >= r.index })
 	case recSet:
 		k := t.keys[r.key]
@@ -113,7 +113,7 @@ func (t *table) applyRecord(seg *segment, off int64, r *record) error {
 			k = &keyed{}
 			t.keys[r.key] = k
 		}
-		t.unplace(k)
+		t.releaseKeyed(k)
 		k.seg, k.size = uint32(seg.number), uint32(r.len)
 		seg.grow(r.len)
 		if t.recovering {
@@ -128,7 +128,7 @@ func (t *table) applyRecord(seg *segment, off int64, r *record) error {
 		if k == nil {
 			return nil // the record was in a segment that has been freed
 		}
-		t.unplace(k)
+		t.releaseKeyed(k)
 		if t.recovering || k.value == nil {
 			delete(t.keys, r.key)
 		}
@@ -136,29 +136,30 @@ func (t *table) applyRecord(seg *segment, off int64, r *record) error {
 	return nil
 }
 
-func (t *table) addEntry(id uint32, g *group, index uint64, p place) error {
-	if len(g.places) == 0 {
-		g.base, g.places = index, nil
+func (t *table) addEntry(id uint32, g *group, index uint64, p position) error {
+	if len(g.positions) == 0 {
+		g.base, g.positions = index, nil
 	}
-	if index != g.base+uint64(len(g.places)) {
-		return fmt.Errorf("entry %d of group %d follows %d (%w)", index, id, g.base+uint64(len(g.places))-1, ErrDamaged)
+	if index != g.base+uint64(len(g.positions)) {
+		return fmt.Errorf("entry %d of group %d follows %d (%w)", index, id, g.base+uint64(len(g.positions))-1,
+			ErrDamaged)
 	}
-	g.places = append(g.places, p)
+	g.positions = append(g.positions, p)
 	return nil
 }
 
 // moveEntry applies a relocated entry.
-func (t *table) moveEntry(id uint32, g *group, index uint64, p place) error {
-	n := uint64(len(g.places))
+func (t *table) moveEntry(id uint32, g *group, index uint64, p position) error {
+	n := uint64(len(g.positions))
 	switch {
 	case n > 0 && index >= g.base+n || n == 0 && !t.recovering || index < g.base && !t.recovering:
 		return fmt.Errorf("entry %d of group %d was carried forward, the log has %d to %d (%w)", index, id, g.base, g.base+n-1, ErrDamaged)
 	case n > 0 && index >= g.base:
-		t.release(g.places[index-g.base])
-		g.places[index-g.base] = p
+		t.release(g.positions[index-g.base])
+		g.positions[index-g.base] = p
 	default:
 		if g.early == nil {
-			g.early = make(map[uint64]place)
+			g.early = make(map[uint64]position)
 		}
 		if old, ok := g.early[index]; ok {
 			t.release(old)
@@ -169,9 +170,9 @@ func (t *table) moveEntry(id uint32, g *group, index uint64, p place) error {
 }
 
 // truncationApplied records that a truncation is durable.
-func (g *group) settle() {
-	if g.cutting > 0 {
-		g.cutting--
+func (g *group) truncationApplied() {
+	if g.truncating > 0 {
+		g.truncating--
 	}
 }
 
@@ -184,8 +185,8 @@ func (t *table) dropEarly(g *group, gone func(uint64) bool) {
 	}
 }
 
-func (t *table) release(p place) { t.segment(p.seg).live -= int64(entryHeader) + int64(p.size) }
-func (t *table) unplace(k *keyed) {
+func (t *table) release(p position) { t.segment(p.seg).live -= int64(entryHeader) + int64(p.size) }
+func (t *table) releaseKeyed(k *keyed) {
 	if k.size != 0 {
 		t.segment(k.seg).live -= int64(k.size)
 		k.size = 0
@@ -198,20 +199,20 @@ func (t *table) finish() error {
 	for id, g := range t.groups {
 		if len(g.early) > 0 {
 			order := slices.Sorted(maps.Keys(g.early))
-			if len(g.places) == 0 {
+			if len(g.positions) == 0 {
 				g.base = order[len(order)-1] + 1
 			}
 			if order[0]+uint64(len(order)) != g.base {
 				return fmt.Errorf("the log of group %d has a hole between %d and %d (%w)", id, order[0], g.base, ErrDamaged)
 			}
-			all := make([]place, 0, len(order)+len(g.places))
+			all := make([]position, 0, len(order)+len(g.positions))
 			for _, i := range order {
 				all = append(all, g.early[i])
 			}
-			g.base, g.places, g.early = order[0], append(all, g.places...), nil
+			g.base, g.positions, g.early = order[0], append(all, g.positions...), nil
 		}
-		g.first, g.last, g.cutting = 1, 0, 0
-		if n := uint64(len(g.places)); n > 0 {
+		g.first, g.last, g.truncating = 1, 0, 0
+		if n := uint64(len(g.positions)); n > 0 {
 			g.first, g.last = g.base, g.base+n-1
 		}
 	}
@@ -219,18 +220,18 @@ func (t *table) finish() error {
 }
 
 // find returns the location of a durable entry.
-func (t *table) find(id uint32, index uint64) (*segment, place, bool) {
+func (t *table) find(id uint32, index uint64) (*segment, position, bool) {
 	g := t.groups[id]
-	if g == nil || index < g.first || index > g.last || index < g.base || index-g.base >= uint64(len(g.places)) {
-		return nil, place{}, false
+	if g == nil || index < g.first || index > g.last || index < g.base || index-g.base >= uint64(len(g.positions)) {
+		return nil, position{}, false
 	}
-	p := g.places[index-g.base]
+	p := g.positions[index-g.base]
 	return t.segment(p.seg), p, true
 }
 
 // usage returns the size of all segments except the one being written, and how much of that is live. Padding and
 // headers are attributed proportionally.
-func (t *table) spread() (total, live int64) {
+func (t *table) usage() (total, live int64) {
 	for _, s := range t.segs[:len(t.segs)-1] {
 		total += s.bytes
 		if s.records > 0 {
@@ -247,22 +248,22 @@ func (t *table) recent(id uint32, bytes int64) uint64 {
 		bytes -= t.segs[n-1].bytes
 	}
 	oldest := uint32(t.segs[n].number)
-	return t.from(id, func(p place) bool { return p.seg >= oldest })
+	return t.from(id, func(p position) bool { return p.seg >= oldest })
 }
 
 // suffixWithin implements Log.SuffixWithin.
-func (t *table) short(id uint32, bytes int64) uint64 {
-	return t.from(id, func(p place) bool { bytes -= int64(p.size); return bytes >= 0 })
+func (t *table) suffixWithin(id uint32, bytes int64) uint64 {
+	return t.from(id, func(p position) bool { bytes -= int64(p.size); return bytes >= 0 })
 }
 
 // from returns the lowest index from which all of a group's entries satisfy wanted. Entries in flight always do.
-func (t *table) from(id uint32, wanted func(place) bool) uint64 {
+func (t *table) from(id uint32, wanted func(position) bool) uint64 {
 	g := t.groups[id]
 	if g == nil {
 		return 1
 	}
-	n := len(g.places)
-	for n > 0 && g.base+uint64(n-1) >= g.first && wanted(g.places[n-1]) {
+	n := len(g.positions)
+	for n > 0 && g.base+uint64(n-1) >= g.first && wanted(g.positions[n-1]) {
 		n--
 	}
 	return min(max(g.base+uint64(n), g.first), g.last+1)

@@ -231,26 +231,26 @@ func decodePreVote(b []byte, v *raft.RequestPreVoteRequest) error {
 }
 
 // raftResponse is the response to any Raft message.
-type answer struct {
+type raftResponse struct {
 	term, last uint64
 	flags      byte
 }
 
-func appendAnswer(b []byte, a answer) []byte {
+func appendRaftResponse(b []byte, a raftResponse) []byte {
 	b = append(b, bodyVersion)
 	b = binary.BigEndian.AppendUint64(b, a.term)
 	b = binary.BigEndian.AppendUint64(b, a.last)
 	return append(b, a.flags)
 }
 
-func decodeAnswer(b []byte) (answer, error) {
+func decodeRaftResponse(b []byte) (raftResponse, error) {
 	if len(b) != 18 {
-		return answer{}, bodyError("answer of %d bytes, 18 expected", len(b))
+		return raftResponse{}, bodyError("answer of %d bytes, 18 expected", len(b))
 	}
 	if b[0] != bodyVersion {
-		return answer{}, bodyError("answer has version %d, this program speaks %d", b[0], bodyVersion)
+		return raftResponse{}, bodyError("answer has version %d, this program speaks %d", b[0], bodyVersion)
 	}
-	return answer{
+	return raftResponse{
 		term:  binary.BigEndian.Uint64(b[1:]),
 		last:  binary.BigEndian.Uint64(b[9:]),
 		flags: b[17],
@@ -274,9 +274,9 @@ const (
 	stepEnd   = 3
 	stepAbort = 4
 
-	pieceHeader = 1 + 8
+	chunkHeader = 1 + 8
 	// chunkBytes is how much data one chunk carries.
-	pieceBytes = 1 << 20
+	chunkBytes = 1 << 20
 	// maxConfiguration bounds the configuration in a snapshot's meta.
 	maxConfiguration = 1 << 16
 )

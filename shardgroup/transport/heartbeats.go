@@ -21,18 +21,18 @@ import (
 //	request  | version u8 = 1 | count u32 | count × (group u32, term u64) |
 //	response | version u8 = 1 | count u32 | count × (flags u8, term u64, last index u64, commit u64) |
 const (
-	heartbeatsVersion = 1
-	heartbeatsHead    = 1 + 4
-	heartbeatBytes    = 4 + 8
-	heartbeatAnswered = 1 + 8 + 8 + 8
-	maxHeartbeats     = 1 << 16
+	heartbeatsVersion      = 1
+	heartbeatsHead         = 1 + 4
+	heartbeatBytes         = 4 + 8
+	heartbeatResponseBytes = 1 + 8 + 8 + 8
+	maxHeartbeats          = 1 << 16
 
 	// heartbeatWait is how long the receiver waits for the main loops of its groups, which may be writing to disk.
-	heartbeatPatience = 20 * time.Millisecond
+	heartbeatWait = 20 * time.Millisecond
 )
 
 // flagHandled is set in a heartbeat's response if the follower's raft has processed the heartbeat.
-const flagTaken = 1 << 3
+const flagHandled = 1 << 3
 
 // heartbeatQueue coalesces the heartbeats of all groups on one connection.
 //
@@ -58,7 +58,7 @@ const flagTaken = 1 << 3
 // Invariant: every heartbeat originates from a pending call of the leader's raft, and is processed by the follower's
 // raft. No node-level liveness signal stands in for a group, so followers detect a failed leader as they would
 // without coalescing.
-type heartbeats struct {
+type heartbeatQueue struct {
 	mu      sync.Mutex
 	waiting []*heartbeat // guarded by mu; for the next message
 	next    time.Time    // guarded by mu; the earliest time to send it
@@ -66,51 +66,51 @@ type heartbeats struct {
 
 // heartbeat is one group's heartbeat, queued or in flight.
 type heartbeat struct {
-	group  placement.GroupID
-	term   uint64
-	answer chan heartbeatAnswer // of capacity 1
+	group    placement.GroupID
+	term     uint64
+	response chan heartbeatResponse // of capacity 1
 
 	// resend is called with each response before raft gets it. It returns true if it has queued the heartbeat again
 	// instead. beat is the number of the beat at which the heartbeat was sent.
-	again func(a *heartbeatAnswer, beat int) bool
+	resend func(a *heartbeatResponse, beat int) bool
 }
 
 // heartbeatResponse is a follower's response to a heartbeat. commit is the highest commit index that the follower has
 // received since it started.
-type heartbeatAnswer struct {
-	answer
+type heartbeatResponse struct {
+	raftResponse
 	commit uint64
 	err    error // set if there was no response
 }
 
 // sendCoalesced sends a heartbeat together with those of other groups, and waits for the response. It returns false
 // if the caller must send the heartbeat alone.
-func (t *RaftTransport) heartbeatTogether(id raft.ServerID, args *raft.AppendEntriesRequest) (heartbeatAnswer, bool) {
+func (t *RaftTransport) sendCoalesced(id raft.ServerID, args *raft.AppendEntriesRequest) (heartbeatResponse, bool) {
 	if t.o.HeartbeatEvery <= 0 {
-		return heartbeatAnswer{}, false
+		return heartbeatResponse{}, false
 	}
 	node, incarnation := SplitServerID(id)
 	l, err := t.peers.link(node, classControl)
 	if err != nil {
-		return heartbeatAnswer{}, false
+		return heartbeatResponse{}, false
 	}
 	conn := l.ready()
 	if conn == nil || incarnation != "" && conn.peer.Incarnation != incarnation || conn.peer.Messages < messagesHeartbeats {
-		return heartbeatAnswer{}, false
+		return heartbeatResponse{}, false
 	}
-	b := &heartbeat{group: t.group, term: args.Term, answer: make(chan heartbeatAnswer, 1)}
+	b := &heartbeat{group: t.group, term: args.Term, response: make(chan heartbeatResponse, 1)}
 	begun, timeout := time.Now(), t.o.RoundTrip.Extend(t.o.Timeout, 1)
 	send := func() { t.peers.sendHeartbeats(conn, t.o.HeartbeatEvery, timeout) }
-	place := slices.Index(t.otherVoters(), id)
-	b.again = func(a *heartbeatAnswer, beat int) bool {
-		if a.err != nil || a.flags&flagTaken == 0 {
+	position := slices.Index(t.otherVoters(), id)
+	b.resend = func(a *heartbeatResponse, beat int) bool {
+		if a.err != nil || a.flags&flagHandled == 0 {
 			return false
 		}
 		t.progressed(id, args.Term, a)
 		if t.ctx.Err() != nil || a.flags&flagSuccess == 0 || a.term != args.Term || time.Since(begun) > t.o.HeartbeatEvery {
 			return false
 		}
-		if place >= 0 && (beat+place)%2 == 0 {
+		if position >= 0 && (beat+position)%2 == 0 {
 			return false
 		}
 		conn.heartbeats.add(b, send)
@@ -125,20 +125,22 @@ func (t *RaftTransport) heartbeatTogether(id raft.ServerID, args *raft.AppendEnt
 	}
 	for {
 		select {
-		case a := <-b.answer:
-			return a, a.err != nil || a.flags&flagTaken != 0
+		case a := <-b.response:
+			return a, a.err != nil || a.flags&flagHandled != 0
 		case <-overdue:
-			if p := t.Progress(id); p.toldTerm == args.Term && time.Since(p.toldAt) < t.o.Timeout {
-				return heartbeatAnswer{answer: answer{term: args.Term, last: p.LastIndex, flags: flagSuccess}}, true
+			if p := t.Progress(id); p.heartbeatTerm == args.Term && time.Since(p.heartbeatAt) < t.o.Timeout {
+				return heartbeatResponse{
+					raftResponse: raftResponse{term: args.Term, last: p.LastIndex, flags: flagSuccess},
+				}, true
 			}
 		case <-t.ctx.Done():
-			return heartbeatAnswer{err: errShut}, true
+			return heartbeatResponse{err: errShut}, true
 		}
 	}
 }
 
 // add queues a heartbeat for the next message. The first one schedules the send.
-func (h *heartbeats) add(b *heartbeat, send func()) {
+func (h *heartbeatQueue) add(b *heartbeat, send func()) {
 	h.mu.Lock()
 	h.waiting = append(h.waiting, b)
 	first, wait := len(h.waiting) == 1, time.Until(h.next)
@@ -160,20 +162,20 @@ func (p *Peers) sendHeartbeats(conn *peerConn, every, timeout time.Duration) {
 		if !ended.CompareAndSwap(false, true) {
 			return
 		}
-		if err == nil && p.isCut() {
-			err = errCut
+		if err == nil && p.isIsolated() {
+			err = errIsolated
 		}
-		var answers []heartbeatAnswer
+		var responses []heartbeatResponse
 		if err == nil {
-			answers, err = decodeHeartbeatAnswers(body, len(sent))
+			responses, err = decodeHeartbeatResponses(body, len(sent))
 		}
 		for i, b := range sent {
-			a := heartbeatAnswer{err: err}
+			a := heartbeatResponse{err: err}
 			if err == nil {
-				a = answers[i]
+				a = responses[i]
 			}
-			if !b.again(&a, int(now.Sub(p.made)/every)) {
-				b.answer <- a
+			if !b.resend(&a, int(now.Sub(p.made)/every)) {
+				b.response <- a
 			}
 		}
 	}
@@ -218,8 +220,8 @@ func decodeHeartbeats(b []byte) ([]heartbeat, error) {
 	return bs, nil
 }
 
-func encodeHeartbeatAnswers(as []heartbeatAnswer) []byte {
-	b := make([]byte, 0, heartbeatsHead+len(as)*heartbeatAnswered)
+func encodeHeartbeatResponses(as []heartbeatResponse) []byte {
+	b := make([]byte, 0, heartbeatsHead+len(as)*heartbeatResponseBytes)
 	b = append(b, heartbeatsVersion)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(as)))
 	for i := range as {
@@ -231,21 +233,21 @@ func encodeHeartbeatAnswers(as []heartbeatAnswer) []byte {
 	return b
 }
 
-func decodeHeartbeatAnswers(b []byte, want int) ([]heartbeatAnswer, error) {
-	n, b, err := heartbeatCount(b, heartbeatAnswered)
+func decodeHeartbeatResponses(b []byte, want int) ([]heartbeatResponse, error) {
+	n, b, err := heartbeatCount(b, heartbeatResponseBytes)
 	if err != nil {
 		return nil, err
 	}
 	if n != want {
 		return nil, bodyError("%d heartbeats are answered, %d were sent", n, want)
 	}
-	as := make([]heartbeatAnswer, n)
+	as := make([]heartbeatResponse, n)
 	for i := range as {
 		as[i].flags = b[0]
 		as[i].term = binary.BigEndian.Uint64(b[1:])
 		as[i].last = binary.BigEndian.Uint64(b[9:])
 		as[i].commit = binary.BigEndian.Uint64(b[17:])
-		b = b[heartbeatAnswered:]
+		b = b[heartbeatResponseBytes:]
 	}
 	return as, nil
 }
@@ -269,7 +271,7 @@ func (p *Peers) serveHeartbeats(ctx context.Context, from *peerInfo, body []byte
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, heartbeatPatience)
+	ctx, cancel := context.WithTimeout(ctx, heartbeatWait)
 	defer cancel()
 	type given struct {
 		t      *RaftTransport // nil: the group has no replica here
@@ -285,29 +287,29 @@ func (p *Peers) serveHeartbeats(ctx context.Context, from *peerInfo, body []byte
 	// Submit to the idle main loops first, so that the busy ones do not delay them.
 	for i := range gs {
 		if g := &gs[i]; g.t != nil {
-			g.rpc, g.answer = g.t.offer(raft.RPC{Command: &raft.AppendEntriesRequest{RPCHeader: header(g.t.idOf(from)), Term: bs[i].term}})
+			g.rpc, g.answer = g.t.trySubmit(raft.RPC{Command: &raft.AppendEntriesRequest{RPCHeader: header(g.t.idOf(from)), Term: bs[i].term}})
 		}
 	}
 	for i := range gs {
 		if g := &gs[i]; g.t != nil && g.answer == nil {
-			g.answer, _ = g.t.hand(ctx, g.rpc)
+			g.answer, _ = g.t.submit(ctx, g.rpc)
 		}
 	}
-	as := make([]heartbeatAnswer, len(bs))
+	as := make([]heartbeatResponse, len(bs))
 	for i := range gs {
 		g := &gs[i]
 		if g.answer == nil {
 			continue
 		}
-		resp, err := g.t.answered(ctx, g.answer)
+		resp, err := g.t.awaitResponse(ctx, g.answer)
 		r, ok := resp.(*raft.AppendEntriesResponse)
 		if err != nil || !ok {
 			continue
 		}
-		as[i] = heartbeatAnswer{answer: g.t.appended(r), commit: g.t.told.Load()}
-		as[i].flags |= flagTaken
+		as[i] = heartbeatResponse{raftResponse: g.t.fromAppendEntriesResponse(r), commit: g.t.knownCommit.Load()}
+		as[i].flags |= flagHandled
 	}
-	return encodeHeartbeatAnswers(as), nil
+	return encodeHeartbeatResponses(as), nil
 }
 
 // isUpToDate reports whether a follower already knows everything in an AppendEntries without entries: the last index
@@ -316,8 +318,8 @@ func (p *Peers) serveHeartbeats(ctx context.Context, from *peerInfo, body []byte
 //
 // A follower that has restarted still has its log, but has lost the commit index. Its next heartbeat response shows
 // that.
-func (p *Progress) knows(args *raft.AppendEntriesRequest, timeout time.Duration) bool {
+func (p *Progress) isUpToDate(args *raft.AppendEntriesRequest, timeout time.Duration) bool {
 	return p.matchedTerm == args.Term && p.matched == args.PrevLogEntry &&
-		p.toldTerm == args.Term && (p.told >= args.LeaderCommitIndex || mutant.On(mutant.CommitUntold)) &&
-		(time.Since(p.toldAt) < timeout || mutant.On(mutant.SilenceIsConsent))
+		p.heartbeatTerm == args.Term && (p.knownCommit >= args.LeaderCommitIndex || mutant.On(mutant.CommitUntold)) &&
+		(time.Since(p.heartbeatAt) < timeout || mutant.On(mutant.SilenceIsConsent))
 }

@@ -155,7 +155,7 @@ func TestIdleGroupSendsNothing(t *testing.T) {
 	f.mute.Store(true)
 	leader.mu.Lock()
 	progress := leader.progress["n2@1"]
-	progress.toldAt = progress.toldAt.Add(-time.Minute)
+	progress.heartbeatAt = progress.heartbeatAt.Add(-time.Minute)
 	leader.progress["n2@1"] = progress
 	leader.mu.Unlock()
 	if _, err := send(idle); err == nil {
@@ -165,7 +165,7 @@ func TestIdleGroupSendsNothing(t *testing.T) {
 
 func FuzzDecodeHeartbeats(f *testing.F) {
 	f.Add(encodeHeartbeats([]*heartbeat{{group: 1, term: 2}, {group: 3, term: 4}}))
-	f.Add(encodeHeartbeatAnswers([]heartbeatAnswer{{answer: answer{term: 2, last: 3, flags: flagSuccess | flagTaken}, commit: 3}}))
+	f.Add(encodeHeartbeatResponses([]heartbeatResponse{{raftResponse: raftResponse{term: 2, last: 3, flags: flagSuccess | flagHandled}, commit: 3}}))
 	f.Add([]byte{heartbeatsVersion, 0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if bs, err := decodeHeartbeats(b); err == nil {
@@ -178,8 +178,8 @@ func FuzzDecodeHeartbeats(f *testing.F) {
 			}
 		}
 		for n := range 3 {
-			if as, err := decodeHeartbeatAnswers(b, n); err == nil && !bytes.Equal(encodeHeartbeatAnswers(as), b) {
-				t.Errorf("%x decodes to what encodes as %x", b, encodeHeartbeatAnswers(as))
+			if as, err := decodeHeartbeatResponses(b, n); err == nil && !bytes.Equal(encodeHeartbeatResponses(as), b) {
+				t.Errorf("%x decodes to what encodes as %x", b, encodeHeartbeatResponses(as))
 			}
 		}
 	})

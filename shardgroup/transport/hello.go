@@ -49,7 +49,7 @@ const (
 const helloVersion = 3
 
 // rejectedByVersion2 is part of the error with which a version 2 node rejects any other version.
-const refusedByVersion2 = "hello of another version"
+const rejectedByVersion2 = "hello of another version"
 
 // BuildError reports that a peer's build is incompatible with this one.
 type BuildError struct {
@@ -146,13 +146,13 @@ func (p *Peers) hello(info *wire.ConnInfo, body []byte) ([]byte, *api.Error) {
 	if why := p.tooOld(from); why != "" {
 		return nil, &api.Error{Code: api.CodeNodeLost, Message: why}
 	}
-	p.met(from)
+	p.noteAddress(from)
 	return p.appendHello(own), nil
 }
 
 // tooOld returns why a node's build cannot take part in the cluster, or "" if it can.
 func (p *Peers) tooOld(n *peerInfo) string {
-	level := p.o.InForce()
+	level := p.o.ClusterLevel()
 	if n.Cluster == "" || n.Level >= level {
 		return ""
 	}
@@ -161,13 +161,13 @@ func (p *Peers) tooOld(n *peerInfo) string {
 
 // noteAddress records the address that a node advertises. The node may have moved, and the placement group may lack
 // the quorum to record that.
-func (p *Peers) met(n *peerInfo) {
+func (p *Peers) noteAddress(n *peerInfo) {
 	if n.Addr == "" || n.Cluster == "" {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.heard[n.Node] = heard{n.Addr, n.Incarnation}
+	p.advertised[n.Node] = advertised{n.Addr, n.Incarnation}
 }
 
 // Heard returns the cluster's nodes that have connected to this node since it started. They may be missing from its
@@ -175,16 +175,16 @@ func (p *Peers) met(n *peerInfo) {
 func (p *Peers) Heard() []placement.NodeID {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	return slices.Sorted(maps.Keys(p.heard))
+	return slices.Sorted(maps.Keys(p.advertised))
 }
 
 // helloRejection extracts a node's reason for rejecting the connection. No request precedes the hello, so no outcome
 // can be unknown.
-func refusal(node placement.NodeID, err error) error {
+func helloRejection(node placement.NodeID, err error) error {
 	if lost, ok := errors.AsType[*api.ConnError](err); ok && lost.Refusal() != nil {
 		err = lost.Refusal()
 	}
-	if said, ok := errors.AsType[*api.Error](err); ok && strings.Contains(said.Message, refusedByVersion2) {
+	if said, ok := errors.AsType[*api.Error](err); ok && strings.Contains(said.Message, rejectedByVersion2) {
 		return &BuildError{Node: node}
 	}
 	return err

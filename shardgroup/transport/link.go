@@ -38,7 +38,7 @@ type link struct {
 	warned  bool          // guarded by mu; a warning about them was logged
 	closed  bool          // guarded by mu
 
-	toldBuild bool // guarded by mu; an incompatible build was logged
+	loggedBuild bool // guarded by mu; an incompatible build was logged
 }
 
 // peerConn is a connection that this node opened.
@@ -47,17 +47,17 @@ type peerConn struct {
 	peer    *peerInfo
 	cluster string // the cluster ID that this node sent in its hello
 
-	doubted atomic.Int64 // time of the last probe, in Unix nanoseconds
+	probed atomic.Int64 // time of the last probe, in Unix nanoseconds
 
-	heartbeats heartbeats
+	heartbeats heartbeatQueue
 }
 
 // probe pings the peer. It is called when a caller expects another incarnation, which may be listening at that
 // address by now: a machine that loses power does not close its connections. If the ping gets no response, the
 // connection is closed (peerKeepAlive).
-func (c *peerConn) doubt() {
-	now, last := time.Now().UnixNano(), c.doubted.Load()
-	if now-last > int64(peerKeepAlive) && c.doubted.CompareAndSwap(last, now) {
+func (c *peerConn) probe() {
+	now, last := time.Now().UnixNano(), c.probed.Load()
+	if now-last > int64(peerKeepAlive) && c.probed.CompareAndSwap(last, now) {
 		_, _ = c.Ask(api.KindPing, 0, nil, func([]byte, error) {})
 	}
 }
@@ -65,18 +65,18 @@ func (c *peerConn) doubt() {
 func (p *Peers) link(node placement.NodeID, c class) (*link, error) {
 	k := linkKey{node, c}
 	p.mu.RLock()
-	l, cut := p.links[k], p.cut
+	l, isolated := p.links[k], p.isolated
 	p.mu.RUnlock()
-	if cut {
-		return nil, errCut
+	if isolated {
+		return nil, errIsolated
 	}
 	if l != nil {
 		return l, nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.cut || p.links == nil {
-		return nil, errCut
+	if p.isolated || p.links == nil {
+		return nil, errIsolated
 	}
 	if l = p.links[k]; l == nil {
 		l = &link{p: p, node: node, c: c}
@@ -96,7 +96,7 @@ func (p *Peers) conn(ctx context.Context, c class, node placement.NodeID, incarn
 		return nil, err
 	}
 	if incarnation != "" && pc.peer.Incarnation != incarnation {
-		pc.doubt()
+		pc.probe()
 		return nil, wrongIncarnation(node, pc.peer.Incarnation, incarnation)
 	}
 	return pc, nil
@@ -147,7 +147,7 @@ func (l *link) get(ctx context.Context) (*peerConn, error) {
 		l.mu.Lock()
 		if l.closed {
 			l.mu.Unlock()
-			return nil, errCut
+			return nil, errIsolated
 		}
 		if c := l.conn; c != nil {
 			select {
@@ -192,12 +192,12 @@ func (l *link) get(ctx context.Context) (*peerConn, error) {
 		close(done)
 		if err != nil {
 			l.failed = time.Now()
-			l.complainLocked(err)
+			l.logDialFailureLocked(err)
 		} else {
 			if l.down > 0 && l.c == classControl {
 				l.p.log.Info("peer is reachable again", "peer", l.node, "build", c.peer.Build, "reads_level", c.peer.Level, "failed_dials", l.down)
 			}
-			l.down, l.warned, l.toldBuild = 0, false, false
+			l.down, l.warned, l.loggedBuild = 0, false, false
 		}
 		closed := l.closed
 		l.mu.Unlock()
@@ -206,7 +206,7 @@ func (l *link) get(ctx context.Context) (*peerConn, error) {
 		}
 		if closed {
 			_ = c.Close()
-			return nil, errCut
+			return nil, errIsolated
 		}
 		return c, nil
 	}
@@ -218,7 +218,7 @@ const warnAfter = 10 * time.Second
 
 // logDialFailureLocked counts and logs a failed dial. An incompatible build is logged once as an error, without
 // delay. It has its own flag, because it may be discovered only after the peer was logged as down.
-func (l *link) complainLocked(err error) {
+func (l *link) logDialFailureLocked(err error) {
 	if l.down++; l.down == 1 {
 		l.since = l.failed
 	}
@@ -226,8 +226,8 @@ func (l *link) complainLocked(err error) {
 	switch {
 	case l.c != classControl:
 	case errors.As(err, &build):
-		if !l.toldBuild {
-			l.toldBuild = true
+		if !l.loggedBuild {
+			l.loggedBuild = true
 			l.p.log.Error("peer refused", "peer", l.node, "error", err)
 		}
 	case !l.warned && l.failed.Sub(l.since) >= warnAfter:
@@ -260,13 +260,13 @@ const peerKeepAlive = 1500 * time.Millisecond
 // dial connects to node and performs the handshake. If the node has several possible addresses, it tries them
 // concurrently, because some may never respond.
 func (p *Peers) dial(ctx context.Context, node placement.NodeID, incarnation string) (*peerConn, error) {
-	if p.isCut() {
-		return nil, errCut
+	if p.isIsolated() {
+		return nil, errIsolated
 	}
 	addr, err := p.o.Resolve(node)
-	given, must := p.o.Given(node)
+	given, must := p.o.AltAddress(node)
 	p.mu.RLock()
-	said := p.heard[node]
+	said := p.advertised[node]
 	p.mu.RUnlock()
 	if err != nil && must == "" {
 		must = said.incarnation // the node's own hello is the only information
@@ -293,17 +293,17 @@ func (p *Peers) dial(ctx context.Context, node placement.NodeID, incarnation str
 		conn *peerConn
 		err  error
 	}
-	answers := make(chan result)
+	responses := make(chan result)
 	for i, at := range addrs {
 		go func() {
 			conn, err := p.dialAt(ctx, node, at, must)
-			answers <- result{i, conn, err}
+			responses <- result{i, conn, err}
 		}()
 	}
 	var found *peerConn
 	errs := make([]error, len(addrs))
 	for range addrs {
-		switch x := <-answers; {
+		switch x := <-responses; {
 		case x.err != nil:
 			errs[x.at] = x.err
 		case found != nil:
@@ -356,7 +356,7 @@ func spanOf(ctx context.Context) (trace.Context, bool) {
 func (c *peerConn) hello(ctx context.Context, p *Peers, node placement.NodeID, incarnation string) error {
 	b, err := c.Call(ctx, api.KindPeerHello, p.appendHello(c.cluster))
 	if err != nil {
-		err = refusal(node, err)
+		err = helloRejection(node, err)
 		if api.CodeOf(err) == api.CodeNodeLost {
 			p.o.OnLost(err)
 		}

@@ -27,7 +27,7 @@ func TestPeerAway(t *testing.T) {
 	} {
 		b.Reset()
 		l.failed = began.Add(tc.after)
-		l.complainLocked(errors.New("refused"))
+		l.logDialFailureLocked(errors.New("refused"))
 		if got := strings.TrimSpace(b.String()); got != tc.want {
 			t.Errorf("after %v: %q, want %q", tc.after, got, tc.want)
 		}

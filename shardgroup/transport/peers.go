@@ -31,7 +31,7 @@ type Options struct {
 	Level uint32
 	// ClusterLevel returns the cluster level as this node knows it. A member that does not support that level could
 	// not read the logs, so it is rejected like a lost node. Nil means 0.
-	InForce func() uint32
+	ClusterLevel func() uint32
 	// Listener is the peer port. Peers closes it.
 	Listener net.Listener
 	// Dial connects to an address. Nil: TCP.
@@ -43,7 +43,7 @@ type Options struct {
 	// AltAddress returns another address at which a node may listen, and the node's incarnation according to the
 	// cluster. The address is dialed in addition to that of Resolve, and only the expected node is accepted there.
 	// Either result is empty if it is not known. May be nil.
-	Given func(placement.NodeID) (addr, incarnation string)
+	AltAddress func(placement.NodeID) (addr, incarnation string)
 	// Address is the peer address that this node advertises in its hello. May be empty.
 	Address string
 	// Lost returns why this incarnation of a node is banned from the cluster, or "" if it is not. It is called for
@@ -96,19 +96,19 @@ type Peers struct {
 	bg     sync.WaitGroup // the accept loop
 	made   time.Time      // the origin of the beats; see nextBeat
 
-	mu       sync.RWMutex
-	handlers map[api.Kind]Handler                 // guarded by mu
-	atOnce   [256]bool                            // guarded by mu; by kind: the handler does not block
-	client   wire.Handler                         // guarded by mu; serves client kinds; may be nil
-	groups   map[placement.GroupID]*RaftTransport // guarded by mu
-	links    map[linkKey]*link                    // guarded by mu
-	heard    map[placement.NodeID]heard           // guarded by mu; from the hellos of peers
-	started  bool                                 // guarded by mu
-	cut      bool                                 // guarded by mu; all traffic is stopped
+	mu         sync.RWMutex
+	handlers   map[api.Kind]Handler                 // guarded by mu
+	inline     [256]bool                            // guarded by mu; by kind: the handler does not block
+	client     wire.Handler                         // guarded by mu; serves client kinds; may be nil
+	groups     map[placement.GroupID]*RaftTransport // guarded by mu
+	links      map[linkKey]*link                    // guarded by mu
+	advertised map[placement.NodeID]advertised      // guarded by mu; from the hellos of peers
+	started    bool                                 // guarded by mu
+	isolated   bool                                 // guarded by mu; all traffic is stopped
 }
 
 // advertised holds the address and incarnation from a node's hello.
-type heard struct{ addr, incarnation string }
+type advertised struct{ addr, incarnation string }
 
 // New creates the node's Peers. Nothing is served before Start.
 func New(o Options) (*Peers, error) {
@@ -135,14 +135,14 @@ func New(o Options) (*Peers, error) {
 	if o.Admit == nil {
 		o.Admit = func(net.Conn, placement.NodeID) error { return nil }
 	}
-	if o.Given == nil {
-		o.Given = func(placement.NodeID) (string, string) { return "", "" }
+	if o.AltAddress == nil {
+		o.AltAddress = func(placement.NodeID) (string, string) { return "", "" }
 	}
 	if o.Lost == nil {
 		o.Lost = func(placement.NodeID, string) string { return "" }
 	}
-	if o.InForce == nil {
-		o.InForce = func() uint32 { return 0 }
+	if o.ClusterLevel == nil {
+		o.ClusterLevel = func() uint32 { return 0 }
 	}
 	if o.OnLost == nil {
 		o.OnLost = func(error) {}
@@ -153,13 +153,13 @@ func New(o Options) (*Peers, error) {
 	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
 	o.DialTimeout = cmp.Or(o.DialTimeout, 1500*time.Millisecond)
 	p := &Peers{
-		made:     time.Now(),
-		o:        o,
-		log:      o.Logger.Named("peers"),
-		handlers: make(map[api.Kind]Handler),
-		groups:   make(map[placement.GroupID]*RaftTransport),
-		links:    make(map[linkKey]*link),
-		heard:    make(map[placement.NodeID]heard),
+		made:       time.Now(),
+		o:          o,
+		log:        o.Logger.Named("peers"),
+		handlers:   make(map[api.Kind]Handler),
+		groups:     make(map[placement.GroupID]*RaftTransport),
+		links:      make(map[linkKey]*link),
+		advertised: make(map[placement.NodeID]advertised),
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.server = wire.NewServer(wire.ServerOptions{
@@ -184,11 +184,11 @@ func (p *Peers) Handle(kind api.Kind, h Handler) {
 
 // HandleInline is Handle for a handler that does not block. The handler runs on the goroutine that reads the
 // connection.
-func (p *Peers) HandleAtOnce(kind api.Kind, h Handler) {
+func (p *Peers) HandleInline(kind api.Kind, h Handler) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.handlers[kind] = h
-	p.atOnce[kind] = true
+	p.inline[kind] = true
 }
 
 // HandleClient registers the handler of client kinds, which other nodes forward.
@@ -207,7 +207,7 @@ func (p *Peers) Start() {
 	}
 	p.started = true
 	p.bg.Go(func() {
-		if err := p.server.Serve(p.o.Listener); err != nil && !errors.Is(err, wire.ErrServerClosed) && !p.isCut() {
+		if err := p.server.Serve(p.o.Listener); err != nil && !errors.Is(err, wire.ErrServerClosed) && !p.isIsolated() {
 			p.log.Error("peer port failed", "error", err)
 		}
 	})
@@ -215,7 +215,7 @@ func (p *Peers) Start() {
 
 // Close ends every connection and joins every goroutine.
 func (p *Peers) Close() error {
-	p.Cut()
+	p.Isolate()
 	err := p.server.Close()
 	_ = p.o.Listener.Close() // if it was never served
 	p.mu.Lock()
@@ -231,17 +231,17 @@ func (p *Peers) Close() error {
 
 // Isolate stops all traffic in both directions at once, without waiting. It is for a node whose disk cannot be
 // trusted, so that none of its further decisions reaches a peer.
-func (p *Peers) Cut() {
+func (p *Peers) Isolate() {
 	p.mu.Lock()
-	p.cut = true
+	p.isolated = true
 	p.mu.Unlock()
 	p.cancel()
 }
 
-func (p *Peers) isCut() bool {
+func (p *Peers) isIsolated() bool {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	return p.cut
+	return p.isolated
 }
 
 // Stats returns the statistics of the peer port.
@@ -255,7 +255,7 @@ func (p *Peers) Call(ctx context.Context, node placement.NodeID, kind api.Kind, 
 }
 
 // Connect connects to a node unless a connection exists. It may take as long as a dial.
-func (p *Peers) Greet(ctx context.Context, node placement.NodeID) error {
+func (p *Peers) Connect(ctx context.Context, node placement.NodeID) error {
 	_, err := p.conn(ctx, classControl, node, "")
 	return err
 }
@@ -269,7 +269,7 @@ func (p *Peers) CallIncarnation(ctx context.Context, node placement.NodeID, inca
 // CallAsync is CallIncarnation without waiting. onResponse is called once, on the goroutine that reads the
 // connection, and must not block. The returned function cancels the call. It is nil if there is no usable connection
 // or the connection is full; then nothing was sent and onResponse is not called.
-func (p *Peers) Ask(node placement.NodeID, incarnation string, kind api.Kind, body []byte, answered func([]byte, error)) (forget func()) {
+func (p *Peers) CallAsync(node placement.NodeID, incarnation string, kind api.Kind, body []byte, onResponse func([]byte, error)) (cancel func()) {
 	l, err := p.link(node, classControl)
 	if err != nil {
 		return nil
@@ -279,19 +279,19 @@ func (p *Peers) Ask(node placement.NodeID, incarnation string, kind api.Kind, bo
 		return nil
 	}
 	if incarnation != "" && conn.peer.Incarnation != incarnation {
-		conn.doubt()
+		conn.probe()
 		return nil
 	}
-	forget, ok := conn.Ask(kind, 0, body, func(b []byte, err error) {
-		if err == nil && p.isCut() {
-			b, err = nil, errCut
+	cancel, ok := conn.Ask(kind, 0, body, func(b []byte, err error) {
+		if err == nil && p.isIsolated() {
+			b, err = nil, errIsolated
 		}
-		answered(b, err)
+		onResponse(b, err)
 	})
 	if !ok {
 		return nil
 	}
-	return forget
+	return cancel
 }
 
 func (p *Peers) call(ctx context.Context, c class, node placement.NodeID, incarnation string, kind api.Kind, body []byte) ([]byte, error) {
@@ -303,13 +303,13 @@ func (p *Peers) call(ctx context.Context, c class, node placement.NodeID, incarn
 	if api.CodeOf(err) == api.CodeNodeLost {
 		p.o.OnLost(err)
 	}
-	if err == nil && p.isCut() {
-		return nil, errCut
+	if err == nil && p.isIsolated() {
+		return nil, errIsolated
 	}
 	return b, err
 }
 
-var errCut = errors.New("transport: this node is cut off")
+var errIsolated = errors.New("transport: this node is cut off")
 
 // requests is the wire.Handler for requests from other nodes.
 type requests struct{ p *Peers }
@@ -323,7 +323,7 @@ func (r requests) ServeWire(ctx context.Context, req *wire.Request, resp *wire.R
 func (r requests) StartWire(_ context.Context, req *wire.Request, _ *wire.Responder) wire.Start {
 	r.p.mu.RLock()
 	defer r.p.mu.RUnlock()
-	if r.p.atOnce[req.Kind] {
+	if r.p.inline[req.Kind] {
 		return wire.StartHere
 	}
 	return wire.StartApart
@@ -349,13 +349,13 @@ func (p *Peers) serve(ctx context.Context, req *wire.Request, resp *wire.Respond
 	}
 	var h Handler
 	p.mu.RLock()
-	client, cut := p.client, p.cut
+	client, isolated := p.client, p.isolated
 	if req.Kind > api.KindPeerHello {
 		h = p.handlers[req.Kind]
 	}
 	p.mu.RUnlock()
 	switch {
-	case cut:
+	case isolated:
 		_ = resp.Fail(&api.Error{Code: api.CodeShuttingDown, Message: fmt.Sprintf("node %s is stopping", p.o.NodeID)})
 		return
 	case req.Kind < api.KindPeerHello && client != nil:
@@ -374,7 +374,7 @@ func (p *Peers) serve(ctx context.Context, req *wire.Request, resp *wire.Respond
 	default:
 		err = &api.Error{Code: api.CodeUnsupported, Message: fmt.Sprintf("node %s does not serve requests of kind %d", p.o.NodeID, req.Kind)}
 	}
-	if p.isCut() { // while the request was being served
+	if p.isIsolated() { // while the request was being served
 		err = &api.Error{Code: api.CodeOutcomeUnknown, Message: fmt.Sprintf("node %s began to stop while it served the request (retry under the same request ID)", p.o.NodeID)}
 	}
 	if err != nil {

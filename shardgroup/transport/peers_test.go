@@ -154,7 +154,7 @@ func TestGivenAddress(t *testing.T) {
 					}
 					return c.recorded, nil
 				},
-				Given: func(placement.NodeID) (string, string) { return c.given, "1" },
+				AltAddress: func(placement.NodeID) (string, string) { return c.given, "1" },
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -227,7 +227,7 @@ func TestCalls(t *testing.T) {
 		case "wire":
 			return nil, &api.Error{Code: api.CodeStaleEpoch, Message: "old map", Epoch: 7}
 		case "cut":
-			ps[1].Cut()
+			ps[1].Isolate()
 		}
 		return body, nil
 	})
@@ -284,11 +284,11 @@ func TestCalls(t *testing.T) {
 			t.Errorf("a node that is cut off answers %v, want code %s", err, want)
 		}
 	}
-	ps[0].Cut()
-	if _, err := ps[0].Call(ctx, "n2", api.KindPlacement, nil); !errors.Is(err, errCut) {
+	ps[0].Isolate()
+	if _, err := ps[0].Call(ctx, "n2", api.KindPlacement, nil); !errors.Is(err, errIsolated) {
 		t.Errorf("a node that is cut off called: %v", err)
 	}
-	if _, err := ps[1].Call(ctx, "n1", api.KindPlacement, nil); !errors.Is(err, errCut) {
+	if _, err := ps[1].Call(ctx, "n1", api.KindPlacement, nil); !errors.Is(err, errIsolated) {
 		t.Errorf("a node that is cut off called: %v", err)
 	}
 }
@@ -373,14 +373,14 @@ func TestRaftMessages(t *testing.T) {
 	}
 
 	// Rejecting entries does not affect heartbeats and votes.
-	b.RefuseEntries(errors.New("no room"))
+	b.RejectEntries(errors.New("no room"))
 	if err := a.AppendEntries("n2@1", "n2", req, &resp); err == nil || !strings.Contains(err.Error(), "no room") {
 		t.Errorf("entries for a full disk: %v", err)
 	}
 	if err := a.AppendEntries("n2@1", "n2", &raft.AppendEntriesRequest{Term: 3}, &resp); err != nil {
 		t.Errorf("heartbeat for a full disk: %v", err)
 	}
-	b.RefuseEntries(nil)
+	b.RejectEntries(nil)
 
 	var vote raft.RequestVoteResponse
 	if err := a.RequestVote("n2@1", "n2", &raft.RequestVoteRequest{Term: 4, LastLogIndex: 5, LastLogTerm: 3, LeadershipTransfer: true}, &vote); err != nil || vote.Term != 5 || !vote.Granted {
@@ -444,7 +444,7 @@ func TestLargeAppendHasTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	fakeRaft(t, b, func(raft.RPC) (any, error) { return &raft.AppendEntriesResponse{Success: true}, nil })
-	if err := ps[0].Greet(within(t, 10*time.Second), "n2"); err != nil {
+	if err := ps[0].Connect(within(t, 10*time.Second), "n2"); err != nil {
 		t.Fatal(err)
 	}
 	req := &raft.AppendEntriesRequest{Term: 1, Entries: []*raft.Log{{Index: 1, Term: 1, Data: make([]byte, MaxEntryBytes-1<<10)}}}
@@ -473,7 +473,7 @@ func TestDeposedLeaderSendsNothingNewer(t *testing.T) {
 
 func TestSnapshotStream(t *testing.T) {
 	a, b := raftPair(t, RaftOptions{})
-	want := make([]byte, 2*pieceBytes+12345)
+	want := make([]byte, 2*chunkBytes+12345)
 	for i := range want {
 		want[i] = byte(i * 7)
 	}
@@ -503,17 +503,17 @@ func TestSnapshotStream(t *testing.T) {
 	if err := a.InstallSnapshot("n2@1", "n2", req(100), &resp, bytes.NewReader(want)); err == nil {
 		t.Error("a long snapshot was installed")
 	}
-	if err := a.InstallSnapshot("n2@1", "n2", req(len(want)), &resp, io.MultiReader(bytes.NewReader(want[:pieceBytes+1]), broken{})); err == nil {
+	if err := a.InstallSnapshot("n2@1", "n2", req(len(want)), &resp, io.MultiReader(bytes.NewReader(want[:chunkBytes+1]), broken{})); err == nil {
 		t.Error("a broken snapshot was installed")
 	}
 	if err := a.InstallSnapshot("n2@1", "n2", req(MaxMemorySnapshot+1), &resp, bytes.NewReader(want)); err == nil {
 		t.Error("a snapshot beyond the limit was received into memory")
 	}
-	b.RefuseEntries(errors.New("no room"))
+	b.RejectEntries(errors.New("no room"))
 	if err := a.InstallSnapshot("n2@1", "n2", req(len(want)), &resp, bytes.NewReader(want)); err == nil {
 		t.Error("a full node received a snapshot")
 	}
-	b.RefuseEntries(nil)
+	b.RejectEntries(nil)
 	b.mu.Lock()
 	left := len(b.streams)
 	b.mu.Unlock()
@@ -545,11 +545,11 @@ func TestRefusedSnapshotIsNotMeasured(t *testing.T) {
 		req := &raft.InstallSnapshotRequest{SnapshotVersion: 1, Configuration: raft.EncodeConfiguration(raft.Configuration{})}
 		return a.InstallSnapshot("n2@1", "n2", req, new(raft.InstallSnapshotResponse), s)
 	}
-	b.RefuseEntries(errors.New("no room"))
+	b.RejectEntries(errors.New("no room"))
 	if err := install(); err == nil || s.asked != 0 {
 		t.Errorf("a follower without room: %v; the size was asked for %d times", err, s.asked)
 	}
-	b.RefuseEntries(nil)
+	b.RejectEntries(nil)
 	if err := install(); err != nil || s.asked == 0 {
 		t.Errorf("a follower with room: %v; the size was asked for %d times", err, s.asked)
 	}

@@ -85,21 +85,21 @@ type RaftTransport struct {
 	servers atomic.Pointer[func() []raft.Server] // nil until raft runs
 
 	// rejectErr, if set, is the error with which entries are rejected.
-	refuse atomic.Pointer[error]
-	full   atomic.Bool // this node's disk is nearly full
+	rejectErr atomic.Pointer[error]
+	full      atomic.Bool // this node's disk is nearly full
 
 	// fast is raft's heartbeat fast path. Only the injected bug mutant.HeartbeatFastPath sets it; see the type's
 	// comment.
 	fast atomic.Pointer[func(raft.RPC)]
 
 	// knownCommit is the highest commit index that this replica's raft has received since it started.
-	told atomic.Uint64
+	knownCommit atomic.Uint64
 
 	mu       sync.Mutex
 	streams  map[streamKey]*stream      // guarded by mu; snapshots being received
 	progress map[raft.ServerID]Progress // guarded by mu
 	stored   uint64                     // guarded by mu; the last log index; see Stored
-	news     chan struct{}              // guarded by mu; closed by Stored; nil: nothing is quiesced
+	wake     chan struct{}              // guarded by mu; closed by Stored; nil: nothing is quiesced
 }
 
 // Progress is a follower's state as of its last response.
@@ -111,9 +111,9 @@ type Progress struct {
 	Appends   uint64    // completed AppendEntries calls, excluding heartbeats
 
 	// The state for isUpToDate. The follower's log matches the leader's up to matched.
-	matched, matchedTerm uint64
-	told, toldTerm       uint64 // heartbeatResponse.commit, and that heartbeat's term
-	toldAt               time.Time
+	matched, matchedTerm       uint64
+	knownCommit, heartbeatTerm uint64 // heartbeatResponse.commit, and that heartbeat's term
+	heartbeatAt                time.Time
 }
 
 var (
@@ -141,12 +141,12 @@ type RaftOptions struct {
 	// follower's acknowledgment to raft, and before it sends one. Nil means that StoreLogs is synchronous.
 	Durable func(index uint64, cancel <-chan struct{}) error
 	// AwaitCapacity blocks until this replica can accept more entries, or ctx ends. May be nil.
-	Room func(ctx context.Context)
+	AwaitCapacity func(ctx context.Context)
 	// MayVote reports whether this replica may grant votes and accept a leadership transfer. Nil means that it may.
 	MayVote func() bool
 	// MayQuiesce reports whether replication may quiesce while the group is idle (quiesce.go). A caller that sets it
 	// must call Stored after every append. Nil means never.
-	MayRest func() bool
+	MayQuiesce func() bool
 	// Receiver receives snapshots. If it is nil, they are received into memory, up to MaxMemorySnapshot.
 	Receiver SnapshotReceiver
 }
@@ -203,12 +203,12 @@ func (t *RaftTransport) Close() error {
 
 // RejectEntries makes this replica reject entries and snapshots with err, while heartbeats and votes continue. A nil
 // err accepts them again.
-func (t *RaftTransport) RefuseEntries(err error) {
+func (t *RaftTransport) RejectEntries(err error) {
 	if err == nil {
-		t.refuse.Store(nil)
+		t.rejectErr.Store(nil)
 		return
 	}
-	t.refuse.Store(&err)
+	t.rejectErr.Store(&err)
 }
 
 // SetFull sets whether this node's responses report a nearly full disk to the group's leader.
@@ -281,16 +281,18 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, ar
 	// Raft's heartbeats have no log position and no commit index.
 	heartbeat := len(args.Entries) == 0 && args.PrevLogEntry == 0 && args.LeaderCommitIndex == 0
 	if heartbeat {
-		if a, together := t.heartbeatTogether(id, args); together {
+		if a, coalesced := t.sendCoalesced(id, args); coalesced {
 			if a.err != nil {
 				return a.err
 			}
-			*resp = appendResponse(id, a.answer)
+			*resp = toAppendEntriesResponse(id, a.raftResponse)
 			return nil
 		}
 	} else if len(args.Entries) == 0 {
-		if t.rest(id, args); t.spare(id, args) {
-			*resp = appendResponse(id, answer{term: args.Term, last: args.PrevLogEntry, flags: flagSuccess})
+		if t.quiesce(id, args); t.elide(id, args) {
+			*resp = toAppendEntriesResponse(id, raftResponse{
+				term: args.Term, last: args.PrevLogEntry, flags: flagSuccess,
+			})
 			return nil
 		}
 	}
@@ -302,7 +304,7 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, ar
 	args.Entries = args.Entries[:n]
 	class, timeout := classControl, t.o.Timeout
 	if n > 0 {
-		class, timeout = classEntries, t.o.AppendTimeout+onTheWay(len(b))
+		class, timeout = classEntries, t.o.AppendTimeout+transferTime(len(b))
 	}
 	a, err := t.call(class, id, api.KindRaftAppend, b, timeout)
 	if err != nil {
@@ -315,7 +317,7 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, ar
 	}
 	t.note(id, a, func(p *Progress) {
 		if heartbeat {
-			p.toldTerm = 0 // this response has no commit index
+			p.heartbeatTerm = 0 // this response has no commit index
 			return
 		}
 		p.Appends++
@@ -329,17 +331,17 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, ar
 			p.matched, p.matchedTerm = lastOf(args), args.Term
 		}
 	})
-	*resp = appendResponse(id, a)
+	*resp = toAppendEntriesResponse(id, a)
 	return nil
 }
 
 // transferTime returns how long a message may take over a slow link. The largest gets a minute, as a frame does in
 // package wire.
-func onTheWay(bytes int) time.Duration {
+func transferTime(bytes int) time.Duration {
 	return time.Minute * time.Duration(bytes) / api.MaxFrameBytes
 }
 
-func appendResponse(id raft.ServerID, a answer) raft.AppendEntriesResponse {
+func toAppendEntriesResponse(id raft.ServerID, a raftResponse) raft.AppendEntriesResponse {
 	return raft.AppendEntriesResponse{
 		RPCHeader:      header(id),
 		Term:           a.term,
@@ -350,11 +352,11 @@ func appendResponse(id raft.ServerID, a answer) raft.AppendEntriesResponse {
 }
 
 // elide reports whether a message without entries can be skipped. If so, it counts the message as completed.
-func (t *RaftTransport) spare(id raft.ServerID, args *raft.AppendEntriesRequest) bool {
+func (t *RaftTransport) elide(id raft.ServerID, args *raft.AppendEntriesRequest) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.progress[id]
-	if !p.knows(args, t.o.Timeout) {
+	if !p.isUpToDate(args, t.o.Timeout) {
 		return false
 	}
 	p.Appends++
@@ -363,7 +365,7 @@ func (t *RaftTransport) spare(id raft.ServerID, args *raft.AppendEntriesRequest)
 }
 
 // note updates a follower's progress from a response.
-func (t *RaftTransport) note(id raft.ServerID, a answer, more func(*Progress)) {
+func (t *RaftTransport) note(id raft.ServerID, a raftResponse, more func(*Progress)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.progress[id]
@@ -373,10 +375,10 @@ func (t *RaftTransport) note(id raft.ServerID, a answer, more func(*Progress)) {
 }
 
 // progressed updates a follower's progress from the response to a coalesced heartbeat.
-func (t *RaftTransport) progressed(id raft.ServerID, term uint64, a *heartbeatAnswer) {
-	t.note(id, a.answer, func(p *Progress) {
-		if p.toldTerm = 0; p.Success && a.term == term {
-			p.told, p.toldTerm, p.toldAt = a.commit, term, p.At
+func (t *RaftTransport) progressed(id raft.ServerID, term uint64, a *heartbeatResponse) {
+	t.note(id, a.raftResponse, func(p *Progress) {
+		if p.heartbeatTerm = 0; p.Success && a.term == term {
+			p.knownCommit, p.heartbeatTerm, p.heartbeatAt = a.commit, term, p.At
 		}
 	})
 }
@@ -431,12 +433,12 @@ var errBuilding = errors.New("transport: the replica is being built and cannot l
 var errDeposed = errors.New("transport: the log has entries of a later leader")
 
 // call sends a Raft message and decodes the response.
-func (t *RaftTransport) call(c class, id raft.ServerID, kind api.Kind, body []byte, timeout time.Duration) (answer, error) {
+func (t *RaftTransport) call(c class, id raft.ServerID, kind api.Kind, body []byte, timeout time.Duration) (raftResponse, error) {
 	b, err := t.send(c, id, kind, body, timeout)
 	if err != nil {
-		return answer{}, err
+		return raftResponse{}, err
 	}
-	return decodeAnswer(b)
+	return decodeRaftResponse(b)
 }
 
 func (t *RaftTransport) send(c class, id raft.ServerID, kind api.Kind, body []byte, timeout time.Duration) ([]byte, error) {
@@ -465,7 +467,7 @@ func (t *RaftTransport) serve(ctx context.Context, from *peerInfo, kind api.Kind
 	if t.o.MayVote != nil && !t.o.MayVote() {
 		switch kind {
 		case api.KindRaftVote, api.KindRaftPreVote:
-			return appendAnswer(nil, granted(0, false)), nil
+			return appendRaftResponse(nil, granted(0, false)), nil
 		case api.KindRaftTimeout:
 			return nil, errBuilding
 		}
@@ -477,11 +479,11 @@ func (t *RaftTransport) serve(ctx context.Context, from *peerInfo, kind api.Kind
 			return nil, err
 		}
 		if len(req.Entries) > 0 {
-			if why := t.refuse.Load(); why != nil {
+			if why := t.rejectErr.Load(); why != nil {
 				return nil, *why
 			}
-			if t.o.Room != nil {
-				t.o.Room(ctx)
+			if t.o.AwaitCapacity != nil {
+				t.o.AwaitCapacity(ctx)
 			}
 		}
 		resp, err := t.toRaft(ctx, raft.RPC{Command: req})
@@ -500,9 +502,9 @@ func (t *RaftTransport) serve(ctx context.Context, from *peerInfo, kind api.Kind
 			}
 		}
 		if r.Success {
-			t.learn(min(req.LeaderCommitIndex, lastOf(req)))
+			t.advanceKnownCommit(min(req.LeaderCommitIndex, lastOf(req)))
 		}
-		return appendAnswer(nil, t.appended(r)), nil
+		return appendRaftResponse(nil, t.fromAppendEntriesResponse(r)), nil
 	case api.KindRaftVote:
 		req := &raft.RequestVoteRequest{RPCHeader: header(id)}
 		req.ID = []byte(t.candidate(id))
@@ -517,7 +519,7 @@ func (t *RaftTransport) serve(ctx context.Context, from *peerInfo, kind api.Kind
 		if !ok {
 			return nil, fmt.Errorf("transport: raft answered %T", resp)
 		}
-		return appendAnswer(nil, granted(r.Term, r.Granted)), nil
+		return appendRaftResponse(nil, granted(r.Term, r.Granted)), nil
 	case api.KindRaftPreVote:
 		req := &raft.RequestPreVoteRequest{RPCHeader: header(id)}
 		req.ID = []byte(t.candidate(id))
@@ -532,20 +534,20 @@ func (t *RaftTransport) serve(ctx context.Context, from *peerInfo, kind api.Kind
 		if !ok {
 			return nil, fmt.Errorf("transport: raft answered %T", resp)
 		}
-		return appendAnswer(nil, granted(r.Term, r.Granted)), nil
+		return appendRaftResponse(nil, granted(r.Term, r.Granted)), nil
 	case api.KindRaftTimeout:
 		if len(body) != 0 {
 			return nil, bodyError("timeout-now has %d bytes too many", len(body))
 		}
-		if why := t.refuse.Load(); why != nil {
+		if why := t.rejectErr.Load(); why != nil {
 			return nil, *why // a node that cannot write should not lead
 		}
 		if _, err := t.toRaft(ctx, raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: header(id)}}); err != nil {
 			return nil, err
 		}
-		return appendAnswer(nil, answer{flags: flagSuccess}), nil
+		return appendRaftResponse(nil, raftResponse{flags: flagSuccess}), nil
 	case api.KindRaftSnapshot:
-		return t.servePiece(ctx, from, body)
+		return t.serveChunk(ctx, from, body)
 	default:
 		return nil, fmt.Errorf("transport: kind %d is not raft's", kind)
 	}
@@ -560,8 +562,8 @@ func (t *RaftTransport) idOf(from *peerInfo) raft.ServerID {
 }
 
 // fromAppendEntriesResponse converts raft's response to its wire form, and adds the disk state.
-func (t *RaftTransport) appended(r *raft.AppendEntriesResponse) answer {
-	a := answer{term: r.Term, last: r.LastLog}
+func (t *RaftTransport) fromAppendEntriesResponse(r *raft.AppendEntriesResponse) raftResponse {
+	a := raftResponse{term: r.Term, last: r.LastLog}
 	if r.Success {
 		a.flags |= flagSuccess
 	}
@@ -575,17 +577,17 @@ func (t *RaftTransport) appended(r *raft.AppendEntriesResponse) answer {
 }
 
 // advanceKnownCommit raises knownCommit.
-func (t *RaftTransport) learn(commit uint64) {
+func (t *RaftTransport) advanceKnownCommit(commit uint64) {
 	for {
-		old := t.told.Load()
-		if commit <= old || t.told.CompareAndSwap(old, commit) {
+		old := t.knownCommit.Load()
+		if commit <= old || t.knownCommit.CompareAndSwap(old, commit) {
 			return
 		}
 	}
 }
 
-func granted(term uint64, yes bool) answer {
-	a := answer{term: term}
+func granted(term uint64, yes bool) raftResponse {
+	a := raftResponse{term: term}
 	if yes {
 		a.flags = flagSuccess
 	}
@@ -594,16 +596,16 @@ func granted(term uint64, yes bool) answer {
 
 // toRaft submits a message to raft's main loop and waits for the response.
 func (t *RaftTransport) toRaft(ctx context.Context, rpc raft.RPC) (any, error) {
-	ch, err := t.hand(ctx, rpc)
+	ch, err := t.submit(ctx, rpc)
 	if err != nil {
 		return nil, err
 	}
-	return t.answered(ctx, ch)
+	return t.awaitResponse(ctx, ch)
 }
 
 // trySubmit is submit without blocking. The returned channel is nil if the main loop is busy. The caller must then
 // pass the returned RPC to submit.
-func (t *RaftTransport) offer(rpc raft.RPC) (raft.RPC, <-chan raft.RPCResponse) {
+func (t *RaftTransport) trySubmit(rpc raft.RPC) (raft.RPC, <-chan raft.RPCResponse) {
 	if t.fast.Load() != nil {
 		return rpc, nil
 	}
@@ -618,7 +620,7 @@ func (t *RaftTransport) offer(rpc raft.RPC) (raft.RPC, <-chan raft.RPCResponse) 
 }
 
 // submit passes a message to raft's main loop, which responds on the returned channel.
-func (t *RaftTransport) hand(ctx context.Context, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
+func (t *RaftTransport) submit(ctx context.Context, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
 	ch := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = ch
 	if fast := t.fast.Load(); fast != nil {
@@ -638,7 +640,7 @@ func (t *RaftTransport) hand(ctx context.Context, rpc raft.RPC) (<-chan raft.RPC
 }
 
 // awaitResponse waits for raft's response to a submitted message.
-func (t *RaftTransport) answered(ctx context.Context, ch <-chan raft.RPCResponse) (any, error) {
+func (t *RaftTransport) awaitResponse(ctx context.Context, ch <-chan raft.RPCResponse) (any, error) {
 	select {
 	case r := <-ch:
 		if t.ctx.Err() != nil {

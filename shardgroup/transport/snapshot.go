@@ -19,11 +19,11 @@ import (
 
 // chunkTimeout is how long one chunk of a snapshot may take. A receiver that needs longer for a megabyte is
 // considered failed.
-const pieceTimeout = 30 * time.Second
+const chunkTimeout = 30 * time.Second
 
 // idleStream is how long an inbound snapshot may go without a chunk before it can be replaced. It is checked only
 // when another transfer begins.
-const idleStream = 2 * pieceTimeout
+const idleStream = 2 * chunkTimeout
 
 // Sized is a snapshot whose size is expensive to compute. The transport calls Size only after it has reached the
 // follower.
@@ -35,7 +35,7 @@ func (t *RaftTransport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, 
 	if args.LastLogTerm > args.Term {
 		return errDeposed
 	}
-	w := &pieceWriter{t: t, id: id, stream: rand.Uint64()}
+	w := &chunkWriter{t: t, id: id, stream: rand.Uint64()}
 	defer w.close()
 	if err := w.dial(); err != nil {
 		return err
@@ -50,7 +50,7 @@ func (t *RaftTransport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, 
 		}
 		args.Size = size
 	}
-	if err := w.send(stepBegin, appendMeta(nil, args), pieceTimeout); err != nil {
+	if err := w.send(stepBegin, appendMeta(nil, args), chunkTimeout); err != nil {
 		return err
 	}
 	if err := w.copy(data); err != nil {
@@ -64,7 +64,7 @@ func (t *RaftTransport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, 
 	if err := w.send(stepEnd, binary.BigEndian.AppendUint64(nil, uint64(w.sent)), t.o.InstallTimeout); err != nil {
 		return err
 	}
-	a, err := decodeAnswer(w.answer)
+	a, err := decodeRaftResponse(w.response)
 	if err != nil {
 		return err
 	}
@@ -73,18 +73,18 @@ func (t *RaftTransport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, 
 }
 
 // chunkWriter splits a snapshot into chunks and sends them over a dedicated connection.
-type pieceWriter struct {
+type chunkWriter struct {
 	t      *RaftTransport
 	id     raft.ServerID
 	stream uint64
 	conn   *peerConn
 
-	sent   int64  // acknowledged by the receiver, or in buf
-	buf    []byte // the chunk being filled
-	answer []byte // to the last chunk
+	sent     int64  // acknowledged by the receiver, or in buf
+	buf      []byte // the chunk being filled
+	response []byte // to the last chunk
 }
 
-func (w *pieceWriter) dial() (err error) {
+func (w *chunkWriter) dial() (err error) {
 	ctx, cancel := context.WithTimeout(w.t.ctx, w.t.peers.o.DialTimeout)
 	defer cancel()
 	node, incarnation := SplitServerID(w.id)
@@ -92,7 +92,7 @@ func (w *pieceWriter) dial() (err error) {
 	return err
 }
 
-func (w *pieceWriter) copy(data io.Reader) error {
+func (w *chunkWriter) copy(data io.Reader) error {
 	if _, err := io.Copy(w, data); err != nil {
 		return err
 	}
@@ -100,17 +100,17 @@ func (w *pieceWriter) copy(data io.Reader) error {
 }
 
 // Write buffers bytes and sends every full chunk.
-func (w *pieceWriter) Write(p []byte) (int, error) {
+func (w *chunkWriter) Write(p []byte) (int, error) {
 	total := len(p)
 	for len(p) > 0 {
 		if w.buf == nil {
-			w.buf = make([]byte, 0, pieceBytes)
+			w.buf = make([]byte, 0, chunkBytes)
 		}
-		n := min(len(p), pieceBytes-len(w.buf))
+		n := min(len(p), chunkBytes-len(w.buf))
 		w.buf = append(w.buf, p[:n]...)
 		w.sent += int64(n)
 		p = p[n:]
-		if len(w.buf) == pieceBytes {
+		if len(w.buf) == chunkBytes {
 			if err := w.flush(); err != nil {
 				return 0, err
 			}
@@ -119,34 +119,34 @@ func (w *pieceWriter) Write(p []byte) (int, error) {
 	return total, nil
 }
 
-func (w *pieceWriter) flush() error {
+func (w *chunkWriter) flush() error {
 	if len(w.buf) == 0 {
 		return nil
 	}
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(w.buf)), uint64(w.sent-int64(len(w.buf))))
 	b = append(b, w.buf...)
 	w.buf = w.buf[:0]
-	return w.send(stepData, b, pieceTimeout)
+	return w.send(stepData, b, chunkTimeout)
 }
 
-func (w *pieceWriter) send(step byte, rest []byte, timeout time.Duration) error {
+func (w *chunkWriter) send(step byte, rest []byte, timeout time.Duration) error {
 	if w.t.ctx.Err() != nil {
 		return errShut
 	}
 	ctx, cancel := context.WithTimeout(w.t.ctx, timeout)
 	defer cancel()
-	b := appendGroup(make([]byte, 0, 5+pieceHeader+len(rest)), w.t.group)
+	b := appendGroup(make([]byte, 0, 5+chunkHeader+len(rest)), w.t.group)
 	b = binary.BigEndian.AppendUint64(append(b, step), w.stream)
 	b = append(b, rest...)
-	answer, err := w.conn.Call(ctx, api.KindRaftSnapshot, b)
-	w.answer = answer
+	response, err := w.conn.Call(ctx, api.KindRaftSnapshot, b)
+	w.response = response
 	return err
 }
 
 // probe checks whether the follower would accept a snapshot now. It aborts a transfer that never began. Every build
 // responds to that with BadRequest, if it runs the group.
-func (w *pieceWriter) probe() error {
-	err := w.send(stepAbort, nil, pieceTimeout)
+func (w *chunkWriter) probe() error {
+	err := w.send(stepAbort, nil, chunkTimeout)
 	if api.CodeOf(err) == api.CodeBadRequest {
 		return nil
 	}
@@ -154,13 +154,13 @@ func (w *pieceWriter) probe() error {
 }
 
 // abort tells the receiver that the transfer has ended. Otherwise the receiver would notice only later.
-func (w *pieceWriter) abort() {
+func (w *chunkWriter) abort() {
 	if w.conn != nil {
 		_ = w.send(stepAbort, nil, time.Second)
 	}
 }
 
-func (w *pieceWriter) close() {
+func (w *chunkWriter) close() {
 	if w.conn != nil {
 		_ = w.conn.Close()
 	}
@@ -197,13 +197,13 @@ func (s *stream) endLocked() {
 }
 
 // serveChunk handles one chunk of a snapshot.
-func (t *RaftTransport) servePiece(ctx context.Context, from *peerInfo, body []byte) ([]byte, error) {
-	if len(body) < pieceHeader {
+func (t *RaftTransport) serveChunk(ctx context.Context, from *peerInfo, body []byte) ([]byte, error) {
+	if len(body) < chunkHeader {
 		return nil, bodyError("snapshot piece of %d bytes is too short", len(body))
 	}
 	step := body[0]
 	key := streamKey{from: from.Node, stream: binary.BigEndian.Uint64(body[1:])}
-	body = body[pieceHeader:]
+	body = body[chunkHeader:]
 	if step == stepBegin {
 		return nil, t.beginStream(key, from, body)
 	}
@@ -248,7 +248,7 @@ func (t *RaftTransport) servePiece(ctx context.Context, from *peerInfo, body []b
 
 // ready returns an error if this replica cannot accept a snapshot now.
 func (t *RaftTransport) ready() error {
-	if why := t.refuse.Load(); why != nil {
+	if why := t.rejectErr.Load(); why != nil {
 		return *why
 	}
 	return t.o.Receiver.Ready()
@@ -343,7 +343,7 @@ func (t *RaftTransport) finishStream(ctx context.Context, s *stream, body []byte
 	if !ok {
 		return nil, fmt.Errorf("transport: raft answered %T", v)
 	}
-	return appendAnswer(nil, granted(resp.Term, resp.Success)), nil
+	return appendRaftResponse(nil, granted(resp.Term, resp.Success)), nil
 }
 
 // memoryReceiver receives small snapshots into memory.

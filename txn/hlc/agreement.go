@@ -34,15 +34,15 @@ type Agreed struct {
 	// Majority reports whether a majority of the nodes agreed. If not, the node continues from the last agreed time.
 	Majority bool
 	// Offset is how far the node's wall clock is ahead of the agreed time. It is negative if the clock is behind.
-	Off time.Duration
+	Offset time.Duration
 	// Heard is the number of clocks that were read, including this node's.
 	Heard int
 	// Jump is how far this Update moved the agreed time. It is 0 for a correction within Tolerance.
-	Moved time.Duration
+	Jump time.Duration
 }
 
 // Wrong reports whether the node's wall clock differs from the agreed time by more than Tolerance.
-func (a Agreed) Wrong() bool { return a.Heard > 0 && a.Off.Abs() > Tolerance }
+func (a Agreed) Wrong() bool { return a.Heard > 0 && a.Offset.Abs() > Tolerance }
 
 // NewAgreement returns an Agreement without an agreed time. wall is the node's wall clock (nil means time.Now), and
 // elapsed is its monotonic clock.
@@ -76,8 +76,8 @@ type Reading int64
 
 // NewReading converts a node's reported time to a Reading. sent and received are this node's elapsed times at the
 // request and at the response. The error is at most half their difference.
-func Take(millis int64, asked, answered time.Duration) Reading {
-	return Reading(millis - (asked+answered).Milliseconds()/2)
+func NewReading(millis int64, sent, received time.Duration) Reading {
+	return Reading(millis - (sent+received).Milliseconds()/2)
 }
 
 // Update searches for a time on which a majority of the cluster agrees. nodes is the size of the cluster, including
@@ -86,10 +86,10 @@ func Take(millis int64, asked, answered time.Duration) Reading {
 // A node that has just started has no earlier agreed time. If it has readings of a majority and they disagree, it
 // takes the earliest that is not before data, its largest stored timestamp. Time can be moved forward later, but
 // never back.
-func (a *Agreement) Count(others []Reading, nodes int, data Timestamp) Agreed {
+func (a *Agreement) Update(others []Reading, nodes int, data Timestamp) Agreed {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	own := Take(a.Read(), a.elapsed(), a.elapsed())
+	own := NewReading(a.Read(), a.elapsed(), a.elapsed())
 	all := append([]Reading{own}, others...)
 	to := Reading(a.base.Load())
 	majority := false
@@ -107,7 +107,7 @@ func (a *Agreement) Count(others []Reading, nodes int, data Timestamp) Agreed {
 	}
 	if to == 0 && len(all) > nodes/2 {
 		slices.Sort(all)
-		least := Take(data.Millis()-Tolerance.Milliseconds(), a.elapsed(), a.elapsed())
+		least := NewReading(data.Millis()-Tolerance.Milliseconds(), a.elapsed(), a.elapsed())
 		i, _ := slices.BinarySearch(all, least)
 		to = all[min(i, len(all)-1)]
 	}
@@ -115,11 +115,11 @@ func (a *Agreement) Count(others []Reading, nodes int, data Timestamp) Agreed {
 		a.state = Agreed{}
 		return a.state
 	}
-	a.state = Agreed{Majority: majority, Off: between(to, own), Heard: len(all)}
+	a.state = Agreed{Majority: majority, Offset: between(to, own), Heard: len(all)}
 	if was := Reading(a.base.Swap(int64(to))); was == 0 {
 		close(a.settled)
 	} else if moved := between(was, to); moved.Abs() > Tolerance {
-		a.state.Moved = moved
+		a.state.Jump = moved
 	}
 	return a.state
 }

@@ -33,9 +33,9 @@ func (w *world) round(i int, data Timestamp, of ...int) Agreed {
 	var others []Reading
 	for _, o := range of {
 		asked := w.nodes[i].elapsed()
-		others = append(others, Take(w.nodes[o].Read(), asked, asked))
+		others = append(others, NewReading(w.nodes[o].Read(), asked, asked))
 	}
-	return w.nodes[i].Count(others, len(w.nodes), data)
+	return w.nodes[i].Update(others, len(w.nodes), data)
 }
 
 // wrong is how far a node's time of day is from the truth.
@@ -55,7 +55,7 @@ func TestOneClockJumpsAlone(t *testing.T) {
 			t.Errorf("before anybody is asked the time of day has jumped by %v", got)
 		}
 		a := w.round(0, 0, 1, 2)
-		if w.wrong(0) != 0 || !a.Majority || !a.Wrong() || a.Off != by || a.Moved != 0 {
+		if w.wrong(0) != 0 || !a.Majority || !a.Wrong() || a.Offset != by || a.Jump != 0 {
 			t.Errorf("by %v: the time of day is off by %v, %+v", by, w.wrong(0), a)
 		}
 		// Without the third there is no majority: elapsed time goes on.
@@ -80,12 +80,12 @@ func TestAMajorityJumps(t *testing.T) {
 	}
 	w.off[0], w.off[1] = time.Hour, time.Hour+time.Second
 	a := w.round(2, 0, 0, 1)
-	if w.wrong(2) != time.Hour || !a.Wrong() || a.Off != -time.Hour || a.Moved != time.Hour {
+	if w.wrong(2) != time.Hour || !a.Wrong() || a.Offset != -time.Hour || a.Jump != time.Hour {
 		t.Errorf("two of three are an hour ahead: the third is off by %v, %+v", w.wrong(2), a)
 	}
 	w.off[1] = 5 * time.Hour // now all differ
 	w.passed += time.Minute
-	if a = w.round(0, 0, 1, 2); a.Majority || a.Moved != 0 {
+	if a = w.round(0, 0, 1, 2); a.Majority || a.Jump != 0 {
 		t.Errorf("three clocks that differ agree: %+v", a)
 	}
 }
@@ -131,7 +131,7 @@ func TestFirstTime(t *testing.T) {
 func TestClockOfAnotherAge(t *testing.T) {
 	w := newWorld(0, 0, 0)
 	w.nodes[0] = NewAgreement(func() time.Time { return time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC) }, func() time.Duration { return 0 })
-	if a := w.round(0, 0, 1, 2); w.wrong(0) != 0 || !a.Wrong() || a.Off < 200*year {
+	if a := w.round(0, 0, 1, 2); w.wrong(0) != 0 || !a.Wrong() || a.Offset < 200*year {
 		t.Errorf("the time of day is off by %v, %+v", w.wrong(0), a)
 	}
 }
@@ -141,7 +141,7 @@ func TestAlone(t *testing.T) {
 	w := newWorld(0)
 	w.round(0, 0)
 	w.off[0] = time.Hour
-	if a := w.round(0, 0); a.Moved != time.Hour || a.Wrong() || w.wrong(0) != time.Hour {
+	if a := w.round(0, 0); a.Jump != time.Hour || a.Wrong() || w.wrong(0) != time.Hour {
 		t.Errorf("%+v", a)
 	}
 }

@@ -66,7 +66,7 @@ func UniqueFields(ctx context.Context, db *client.DB, o Options) (all []Unique) 
 		}
 		for j := range indexes {
 			wire := indexes[j].Wire()
-			if x := placement.IndexOf(&wire); x.Holds() && len(x.Building) == 0 {
+			if x := placement.IndexOf(&wire); x.HasValueEntries() && len(x.Building) == 0 {
 				of := &placement.Collection{ID: placement.CollectionID(info.ID), Name: info.Name, Indexes: []placement.Index{x}}
 				all = compareUnique(ctx, db, o, info, of, all)
 			}

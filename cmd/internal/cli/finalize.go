@@ -89,7 +89,7 @@ func newLevelView(s api.ClusterStatus) levelView {
 	}
 	v.Next = newest
 	for l := v.Level + 1; l <= newest; l++ {
-		v.Brings = append(v.Brings, placement.Level(l).Brings())
+		v.Brings = append(v.Brings, placement.Level(l).Features())
 	}
 	for _, n := range s.Topology.Nodes {
 		if level, ok := reads[n.ID]; ok && level < newest {

@@ -71,7 +71,7 @@ func BenchmarkScale(b *testing.B) {
 			return func() int {
 				for range 16 { // past the time in which it only measures
 					round++
-					at = at.Add(balancer.Every())
+					at = at.Add(balancer.Interval())
 					balancer.Step(at, at, s.m.View(), s.reports(round, hot))
 				}
 				return 0
@@ -158,7 +158,7 @@ func (s *scaled) reports(round uint64, hot ...float64) []*balance.Report {
 	}
 	for p, g := range s.owners {
 		r := out[index[s.groups[g-1].Preferred]]
-		served := balance.Served{Partition: placement.PartitionID(p), Led: true, Documents: 1000, Bytes: 1 << 20, Reads: 50 * round, Writes: 15 * round}
+		served := balance.PartitionStats{Partition: placement.PartitionID(p), Led: true, Documents: 1000, Bytes: 1 << 20, Reads: 50 * round, Writes: 15 * round}
 		if len(hot) > 0 && p%250 == 0 {
 			served.Reads = uint64(float64(served.Reads) * hot[0])
 		}

@@ -29,7 +29,7 @@ func (b *balancing) say(info api.BalancerInfo) {
 }
 
 func (b *balancing) said(v *placement.View) api.BalancerInfo {
-	if !balance.Wanted(v) {
+	if !balance.Enabled(v) {
 		return api.BalancerInfo{}
 	}
 	b.mu.Lock()
@@ -42,8 +42,8 @@ func (n *Node) balance(ctx context.Context) {
 	var b *balance.Balancer // nil: it is not this node's turn
 	var grower *balance.Grower
 	begin := time.Now()
-	wanted := func(v *placement.View) bool { return balance.Wanted(v) || v.Ready && v.AutoGroups }
-	for range router.Every(ctx, balance.New(n.cfg.Balance).Every()) {
+	wanted := func(v *placement.View) bool { return balance.Enabled(v) || v.Ready && v.AutoGroups }
+	for range router.Every(ctx, balance.New(n.cfg.Balance).Interval()) {
 		v, err := n.places.WaitFor(ctx, wanted)
 		if err != nil {
 			return

@@ -107,7 +107,7 @@ func (c *clocks) round(ctx context.Context) {
 			asked := c.elapsed()
 			b, err := c.n.peers.CallIncarnation(ctx, id, "", api.KindClock, []byte{clockVersion})
 			if answered := c.elapsed(); err == nil && len(b) == 9 && b[0] == clockVersion && answered-asked <= clockPatience {
-				r := hlc.Take(int64(binary.BigEndian.Uint64(b[1:])), asked, answered)
+				r := hlc.NewReading(int64(binary.BigEndian.Uint64(b[1:])), asked, answered)
 				shown[i], took[i] = &r, answered-asked
 			}
 		})
@@ -123,25 +123,25 @@ func (c *clocks) round(ctx context.Context) {
 			others, responded[nodes[i]] = append(others, *r), took[i]
 		}
 	}
-	c.say(c.agreed.Count(others, len(nodes), c.n.clock.Last()))
+	c.say(c.agreed.Update(others, len(nodes), c.n.clock.Last()))
 	c.n.observeLinks(nodes, responded)
 }
 
 // say logs when the node's own clock begins or ceases to count, and when that of
 // a majority has jumped.
 func (c *clocks) say(a hlc.Agreed) {
-	if a.Moved > 0 {
+	if a.Jump > 0 {
 		c.jumped.Store(int64(c.elapsed()))
 	}
-	if a.Moved != 0 {
-		c.n.log.Warn("cluster time jumped because the clocks of a majority of the nodes did", "by", a.Moved.Round(time.Millisecond))
+	if a.Jump != 0 {
+		c.n.log.Warn("cluster time jumped because the clocks of a majority of the nodes did", "by", a.Jump.Round(time.Millisecond))
 	}
 	if a.Wrong() == c.told.Load() {
 		return
 	}
 	c.told.Store(a.Wrong())
 	if a.Wrong() {
-		c.n.log.Warn("this node's wall clock is skewed and is ignored (correct it, and run an NTP service such as chrony)", "off_by", a.Off.Round(time.Millisecond), "nodes_heard", a.Heard, "majority_agrees", a.Majority)
+		c.n.log.Warn("this node's wall clock is skewed and is ignored (correct it, and run an NTP service such as chrony)", "off_by", a.Offset.Round(time.Millisecond), "nodes_heard", a.Heard, "majority_agrees", a.Majority)
 	} else {
 		c.n.log.Info("this node's wall clock is synchronized again")
 	}
@@ -184,7 +184,7 @@ func (c *clocks) problems() (ps []api.NodeProblem) {
 			of = "what the cluster counts on from, and no majority of the clocks agrees"
 		}
 		ps = append(ps, api.NodeProblem{Kind: api.ProblemClock, Text: fmt.Sprintf(
-			"its wall clock is %s of %s and is ignored (correct it, and run an NTP service such as chrony)", direction(a.Off), of)})
+			"its wall clock is %s of %s and is ignored (correct it, and run an NTP service such as chrony)", direction(a.Offset), of)})
 	}
 	if ahead := c.ahead(); ahead > 0 {
 		ps = append(ps, api.NodeProblem{Kind: api.ProblemTimestamps, Text: fmt.Sprintf(

@@ -242,7 +242,7 @@ func (l local) Recovery() *placement.Recovery { return l.n.recovery }
 // Missing is what keeps groups that run here from having a leader.
 func (l local) Missing() (m admin.Missing) {
 	members := map[placement.NodeID]bool{}
-	if !l.n.places.InTouch() {
+	if !l.n.places.Connected() {
 		m.Groups = append(m.Groups, placement.GroupID(0).String())
 		for _, id := range l.n.places.Members() {
 			members[id] = true

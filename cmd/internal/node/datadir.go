@@ -23,12 +23,12 @@ import (
 //
 //	1  the log was a storage engine
 //	2  the log is segment files (shardgroup/seglog)
-//	3  the placement group remembers requests (placement/answers.go)
-//	4  answers and counts are sealed in rows for many (fsm/tail.go)
-//	5  home may stage a transaction (txn/DESIGN.md)
-//	6  records of transactions begin in an entry's tail (fsm/tail.go)
-//	7  how transactions have ended is kept as answers are (fsm/ends.go)
-//	8  every store has a stamp (shardgroup/parts.go), identity counts the starts
+//	3  the placement group stores the results of requests (placement/results.go)
+//	4  results and counts are checkpointed, many in a row (fsm/metadata.go)
+//	5  the coordinator partition may stage a transaction (txn/DESIGN.md)
+//	6  transaction records begin in the entry metadata (fsm/metadata.go)
+//	7  the outcomes of transactions are stored like results (fsm/outcomes.go)
+//	8  every store has a stamp (shardgroup/stores.go), identity counts the starts
 //	9  only if the directory is encrypted: it has KEYS
 const (
 	formatVersion   = 8
@@ -111,7 +111,7 @@ func whose(fs vfs.FS, path string) (id identity, err error) {
 		err = json.Unmarshal(b, &id)
 	}
 	if err != nil {
-		err = fmt.Errorf("data directory %s: its %s file is damaged: %w (%s)", path, fileIdentity, exit.Bare(err), shardgroup.AdvicePart)
+		err = fmt.Errorf("data directory %s: its %s file is damaged: %w (%s)", path, fileIdentity, exit.Bare(err), shardgroup.AdviceBadStore)
 	}
 	return id, err
 }
@@ -171,15 +171,15 @@ func openDataDir(fs vfs.FS, path, node string) (_ *dataDir, err error) {
 	case errors.Is(err, os.ErrNotExist):
 		return d, d.create(node, names)
 	case err != nil:
-		return nil, fmt.Errorf("data directory %s: its %s file is damaged: %w (%s)", path, fileIdentity, err, shardgroup.AdvicePart)
+		return nil, fmt.Errorf("data directory %s: its %s file is damaged: %w (%s)", path, fileIdentity, err, shardgroup.AdviceBadStore)
 	case d.id.Format > encryptedFormat:
 		return nil, fmt.Errorf("data directory %s has format %d and this idb (%s) reads up to %d: use a newer idb", path, d.id.Format, Version, encryptedFormat)
 	case d.id.Format >= 1 && d.id.Format < oldestFormat:
 		return nil, fmt.Errorf("data directory %s has format %d and this idb (%s) reads formats %d to %d: start the cluster with the idb that wrote it, export its collections, and import them into a new cluster", path, d.id.Format, Version, oldestFormat, formatVersion)
 	case d.id.Format < 1 || d.id.Incarnation == "" || (d.id.Format < formatVersion) && d.id.Life != 0:
-		return nil, fmt.Errorf("data directory %s: its %s file is damaged (%s)", path, fileIdentity, shardgroup.AdvicePart)
+		return nil, fmt.Errorf("data directory %s: its %s file is damaged (%s)", path, fileIdentity, shardgroup.AdviceBadStore)
 	case d.id.Node != node && d.foreignIdentity():
-		return nil, fmt.Errorf("data directory %s: its %s file is another node's (%s)", path, fileIdentity, shardgroup.AdvicePart)
+		return nil, fmt.Errorf("data directory %s: its %s file is another node's (%s)", path, fileIdentity, shardgroup.AdviceBadStore)
 	case d.id.Node != node:
 		return nil, fmt.Errorf("data directory %s belongs to node %q, not %q (start with --id %s, or give another directory)", path, d.id.Node, node, d.id.Node)
 	}
@@ -240,7 +240,7 @@ func (d *dataDir) create(node string, names []string) error {
 			continue
 		}
 		if parts[n] {
-			return fmt.Errorf("data directory %s: its %s file is missing, and there is %q (%s)", d.path, fileIdentity, n, shardgroup.AdvicePart)
+			return fmt.Errorf("data directory %s: its %s file is missing, and there is %q (%s)", d.path, fileIdentity, n, shardgroup.AdviceBadStore)
 		}
 		return fmt.Errorf("data directory %s is not empty and not an idb directory (it holds %q): give an empty one", d.path, n)
 	}

@@ -27,7 +27,7 @@ func openKeys(ctx context.Context, fs vfs.FS, dir string, id identity, master cr
 	case !errors.Is(err, os.ErrNotExist):
 		return nil, fmt.Errorf("data directory %s: %w", dir, err)
 	case id.Format >= encryptedFormat:
-		return nil, fmt.Errorf("data directory %s is encrypted, and its %s file is missing (%s)", dir, fileKeys, shardgroup.AdvicePart)
+		return nil, fmt.Errorf("data directory %s is encrypted, and its %s file is missing (%s)", dir, fileKeys, shardgroup.AdviceBadStore)
 	}
 	return nil, nil
 }

@@ -25,9 +25,9 @@ func (lengths) Keys(x *index.Index, k *index.Keys, body doc.Raw) {
 	})
 }
 
-func (lengths) Ranges(x *index.Index, all []query.Ask) ([]index.Range, bool) {
+func (lengths) Ranges(x *index.Index, all []query.Predicate) ([]index.Range, bool) {
 	for _, a := range all {
-		if a.Kind != query.AskEqual || a.Path != x.Spec().Fields[0].Path {
+		if a.Kind != query.PredEqual || a.Path != x.Spec().Fields[0].Path {
 			continue
 		}
 		if s, ok := a.In[0].Str(); ok {

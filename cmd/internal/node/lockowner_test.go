@@ -27,7 +27,7 @@ func TestLocksGoWithConnection(t *testing.T) {
 	locks := func() (n int) {
 		for _, x := range d.nodes {
 			for _, g := range x.host.Groups() {
-				n += g.LocksUpFront()
+				n += g.PessimisticLockCount()
 			}
 		}
 		return n

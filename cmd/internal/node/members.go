@@ -156,10 +156,10 @@ func (l local) Change(ctx context.Context, id placement.GroupID, c placement.Cha
 // Building asks a node how far it is with a replica:
 //
 //	request | version u8 = 1 | group u32 | generation u64 | commit index u64 | milliseconds u32 |
-//	answer  | version u8 = 1 | placement.Building u8 |
+//	answer  | version u8 = 1 | placement.BuildProgress u8 |
 //
 // The node may take so many milliseconds to catch up. Integers are big-endian.
-func (l local) Building(ctx context.Context, node placement.NodeID, g placement.GroupID, generation, commit uint64) (placement.Building, error) {
+func (l local) Building(ctx context.Context, node placement.NodeID, g placement.GroupID, generation, commit uint64) (placement.BuildProgress, error) {
 	b := binary.BigEndian.AppendUint32([]byte{1}, uint32(g))
 	b = binary.BigEndian.AppendUint64(b, generation)
 	b = binary.BigEndian.AppendUint64(b, commit)
@@ -168,10 +168,10 @@ func (l local) Building(ctx context.Context, node placement.NodeID, g placement.
 	if err != nil {
 		return placement.Absent, err
 	}
-	if len(answer) != 2 || answer[0] != 1 || placement.Building(answer[1]) > placement.Complete {
+	if len(answer) != 2 || answer[0] != 1 || placement.BuildProgress(answer[1]) > placement.Complete {
 		return placement.Absent, errors.New("the answer about a replica is damaged, or of a newer version")
 	}
-	return placement.Building(answer[1]), nil
+	return placement.BuildProgress(answer[1]), nil
 }
 
 // StatusOf asks a node of the cluster, also this one, for its status.

@@ -258,7 +258,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 			}
 			planned("made", float64(plans.Misses))
 			planned("cached", float64(plans.Hits))
-			planned("given_up", float64(plans.GivenUp))
+			planned("given_up", float64(plans.Abandoned))
 			planned("tried", float64(plans.Trials))
 			planned("promoted", float64(plans.Promotions))
 			if s.State == "leader" {
@@ -304,7 +304,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	out.gauge("idb_disk_full", "1 while writes are rejected because the disk is full.", boolValue(n.host.DiskFull()))
 	out.gauge("idb_ready", "1 if /readyz says ready.", boolValue(n.notReady() == nil))
 	agreed := n.clocks.agreed.State()
-	out.gauge("idb_clock_off_seconds", "Offset of this node's wall clock from the time of the majority of nodes.", agreed.Off.Seconds())
+	out.gauge("idb_clock_off_seconds", "Offset of this node's wall clock from the time of the majority of nodes.", agreed.Offset.Seconds())
 	out.gauge("idb_clock_agreed", "1 while a majority of the nodes agrees on the time; otherwise the monotonic clock is used.", boolValue(agreed.Majority))
 	out.gauge("idb_timestamps_ahead_seconds", "How far timestamps are ahead of cluster time, if by more than the allowed clock skew.", n.clocks.ahead().Seconds())
 	out.gauge("idb_uptime_seconds", "Seconds since the node started.", time.Since(n.started).Seconds())
@@ -337,13 +337,13 @@ func (out samples) group(group string, leads bool, s shardgroup.TxnStats) {
 	}
 	out.gauge("idb_transaction_waiting", "Commands that wait for a lock.", float64(s.Waiting), "group", group)
 	out <- prometheus.MustNewConstSummary(describe("idb_transaction_wait_seconds", "Duration of completed lock waits.", "group", group), s.Waits, s.WaitTime.Seconds(), nil)
-	out.counter("idb_transaction_stepbacks_total", "Commands that yielded to an older transaction.", float64(s.Stepped), "group", group)
-	out.gauge("idb_transaction_locks", "Documents currently locked by GetForUpdate.", float64(s.FrontLocks), "group", group)
+	out.counter("idb_transaction_stepbacks_total", "Commands that yielded to an older transaction.", float64(s.Yielded), "group", group)
+	out.gauge("idb_transaction_locks", "Documents currently locked by GetForUpdate.", float64(s.PessimisticLocks), "group", group)
 	out.counter("idb_transaction_locks_total", "Locks taken by GetForUpdate.", float64(s.Locked), "group", group)
 	txnRecovered := func(what string, value float64) {
 		out.counter("idb_transaction_recoveries_total", "Recovery of abandoned transactions: recoveries started, aborts written, resolutions confirmed.", value, "group", group, "what", what)
 	}
-	txnRecovered("begun", float64(s.Rescued))
+	txnRecovered("begun", float64(s.Recoveries))
 	txnRecovered("aborted", float64(s.Aborted))
 	txnRecovered("resolved", float64(s.Resolved))
 }
@@ -375,7 +375,7 @@ func (out samples) live(s live.Stats) {
 
 // history sends what long reads keep of the group's history. Several of one
 // collection keep the same versions.
-func (out samples) history(group string, leases []fsm.HeldHistory) {
+func (out samples) history(group string, leases []fsm.LeaseUsage) {
 	live, most := 0, map[placement.CollectionID]uint64{}
 	for _, l := range leases {
 		if l.Ended == fsm.LeaseLive {
@@ -399,10 +399,10 @@ func (out samples) log(m seglog.Metrics) {
 	out.engineCount(engine, "syncs", float64(m.Batches))
 	out.engineCount(engine, "sync_seconds", m.WriteSeconds)
 	out.engineCount(engine, "written_bytes", float64(m.WrittenBytes))
-	out.engineCount(engine, "carried_bytes", float64(m.CarriedBytes))
+	out.engineCount(engine, "carried_bytes", float64(m.RelocatedBytes))
 	out.engineCount(engine, "segments", float64(m.Switches))
 	out.engineCount(engine, "segments_reused", float64(m.Reused))
-	out.engineCount(engine, "crowded_seconds", m.CrowdedSeconds)
+	out.engineCount(engine, "crowded_seconds", m.StallSeconds)
 }
 
 func (out samples) engine(engine string, m mvcc.EngineMetrics) {

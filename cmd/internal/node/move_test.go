@@ -53,7 +53,7 @@ func TestMovesUnderLoad(t *testing.T) {
 func TestGrowthUnderLoad(t *testing.T) {
 	t.Parallel()
 	cfg := DevConfig{Nodes: 3, AutoGroups: true, Partitions: 11}
-	cfg.Node.Balance = balance.Options{Every: 50 * time.Millisecond, Window: 200 * time.Millisecond, GroupBytes: 500}
+	cfg.Node.Balance = balance.Options{Interval: 50 * time.Millisecond, Window: 200 * time.Millisecond, GroupBytes: 500}
 	underLoad(t, cfg, func(ctx context.Context, db *client.DB) {
 		var top *client.Topology
 		for top == nil || len(top.Groups) == 1 || len(top.Moves) > 0 {

@@ -243,17 +243,17 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		NodeID: n.self, Incarnation: n.dir.id.Incarnation,
 		ClusterID: n.clusterID,
 		Build:     Version, Level: uint32(placement.LatestLevel),
-		InForce:  n.inForce,
-		Listener: n.listeners.peer,
-		Dial:     n.cfg.Dial,
-		Admit:    n.cfg.TLS.admitNode,
-		Resolve:  n.resolve,
-		Given:    n.given,
-		Address:  n.info().PeerAddr,
-		Lost:     n.lost,
-		OnLost:   n.die,
-		Logger:   log,
-		MaxConns: n.files.peers, MaxRefused: refused(n.files.peers),
+		ClusterLevel: n.inForce,
+		Listener:     n.listeners.peer,
+		Dial:         n.cfg.Dial,
+		Admit:        n.cfg.TLS.admitNode,
+		Resolve:      n.resolve,
+		AltAddress:   n.given,
+		Address:      n.info().PeerAddr,
+		Lost:         n.lost,
+		OnLost:       n.die,
+		Logger:       log,
+		MaxConns:     n.files.peers, MaxRefused: refused(n.files.peers),
 		Observe: n.metrics.observe, Trace: n.tracing(),
 	})
 	if err != nil {
@@ -264,15 +264,15 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	host := shardgroup.Config{
 		NodeID: n.self, Incarnation: n.dir.id.Incarnation,
 		Dir: n.cfg.DataDir, FS: n.cfg.FS, Keys: keys,
-		Life: n.dir.life(), Placed: n.placed(), Spare: n.dir.spare,
-		Peers: n.peers, Clock: n.clock, Settled: n.clocks.agreed.Settled(), Logger: log,
+		StartCount: n.dir.life(), Placed: n.placed(), Spare: n.dir.spare,
+		Peers: n.peers, Clock: n.clock, ClockSettled: n.clocks.agreed.Settled(), Logger: log,
 		OnFatal: n.die,
 		OnHalt: func(h *shardgroup.HaltError) {
 			n.log.Error("a replica has stopped and is no longer serving", "error", h)
 		},
 		OnIndexBuilt:  func() { n.kick(); n.engine.Jobs.Wake() },
 		OnLeader:      func(placement.GroupID, placement.NodeID, uint64) { n.kick(); n.engine.Jobs.Wake() },
-		BuildRest:     func(step time.Duration) time.Duration { return throttle.Rest(step, 0, 0) },
+		BuildPause:    func(step time.Duration) time.Duration { return throttle.Rest(step, 0, 0) },
 		Timing:        shardgroup.Timing{Heartbeat: n.cfg.ElectionTimeout},
 		RoundTrip:     n.links.roundTrip,
 		CacheBytes:    n.cfg.StateCacheBytes,
@@ -299,7 +299,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	}
 	n.recovery = recovery
 	n.places = placement.NewService(placement.Options{
-		Self: n.self, Peers: n.peers, Heard: n.peers.Heard, RoundTrip: n.links.roundTrip, Logger: log.Named("placement"),
+		Self: n.self, Peers: n.peers, SeenNodes: n.peers.Heard, RoundTrip: n.links.roundTrip, Logger: log.Named("placement"),
 		FS: keys.FS(n.cfg.FS), Path: filepath.Join(n.cfg.DataDir, fileTopology), Cluster: n.clusterID(), WatchLeader: true,
 		Observe: func(time uint64) { n.clock.Observe(hlc.Timestamp(time)) }, Now: n.clock.Now,
 	})
@@ -351,7 +351,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	n.peers.Handle(api.KindPlacementWait, n.places.HandleWait)
 	n.peers.Handle(api.KindAdopt, n.adopter.Handle)
 	n.peers.Handle(api.KindReplica, n.serveReplica)
-	n.peers.HandleAtOnce(api.KindClock, n.clocks.handle)
+	n.peers.HandleInline(api.KindClock, n.clocks.handle)
 	for kind, handle := range n.engine.PeerHandlers() {
 		n.peers.Handle(kind, func(ctx context.Context, from placement.NodeID, body []byte) ([]byte, error) {
 			return handle(n.engine.Near(ctx, from), body)

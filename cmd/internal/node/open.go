@@ -41,7 +41,7 @@ func (n *Node) openPorts() (open []string) {
 
 // warnOpen logs at every start which ports are open, when the node knows whether there are users.
 func (n *Node) warnOpen(ctx context.Context) {
-	_, _ = n.places.WaitFor(ctx, func(v *placement.View) bool { return v.ClusterID != "" && n.places.InTouch() })
+	_, _ = n.places.WaitFor(ctx, func(v *placement.View) bool { return v.ClusterID != "" && n.places.Connected() })
 	if ctx.Err() != nil {
 		return
 	}

@@ -26,7 +26,7 @@ func shifted(ctx context.Context, n *Node, p placement.PartitionID, from, to pla
 		}
 		return err
 	}
-	out, err := machine(from).Depart(p)
+	out, err := machine(from).ExportPartition(p)
 	if err != nil {
 		return err
 	}

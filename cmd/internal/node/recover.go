@@ -69,7 +69,7 @@ func (c Config) OpenStopped() (_ *Stopped, err error) {
 	places.Close()
 	host := shardgroup.Config{
 		NodeID: placement.NodeID(id.Node), Incarnation: s.dir.id.Incarnation,
-		Dir: path, FS: s.dir.fs, Keys: keys, Life: s.dir.life(), Spare: s.dir.spare,
+		Dir: path, FS: s.dir.fs, Keys: keys, StartCount: s.dir.life(), Spare: s.dir.spare,
 	}
 	if c.Host != nil {
 		c.Host(&host)
@@ -91,7 +91,7 @@ func (s *Stopped) Close() (err error) {
 
 // Report is what the node has, to be compared with others.
 func (s *Stopped) Report() (*admin.Report, error) {
-	remains, err := s.stores.Remains()
+	remains, err := s.stores.Replicas()
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func (s *Stopped) Report() (*admin.Report, error) {
 	for i := range remains {
 		x := &remains[i]
 		r.Replicas = append(r.Replicas, admin.ReplicaReport{
-			Group: x.Group, Index: x.Index, Term: x.Term, Written: x.Written, Members: x.Members, Whole: x.Whole, Prepared: x.Prepared,
+			Group: x.Group, Index: x.Index, Term: x.Term, Written: x.Written, Members: x.Members, Whole: x.Complete, Prepared: x.Prepared,
 		})
 	}
 	return r, nil
@@ -118,7 +118,7 @@ func (s *Stopped) TakeOver(groups []placement.GroupID, why *placement.Recovery) 
 		if g.ID != 0 {
 			continue
 		}
-		if err := placement.ForgetLost(s.dir.keyFile.Keyring().FS(s.dir.fs), filepath.Join(s.dir.path, fileTopology), g.Index); err != nil {
+		if err := placement.InvalidateLostState(s.dir.keyFile.Keyring().FS(s.dir.fs), filepath.Join(s.dir.path, fileTopology), g.Index); err != nil {
 			return fmt.Errorf("data directory %s: its %s file: %w", s.dir.path, fileTopology, exit.Bare(err))
 		}
 	}
@@ -189,7 +189,7 @@ func (n *Node) wanted() error {
 			answers <- nil
 			continue
 		}
-		n.bg.Go(func() { answers <- n.peers.Greet(context.Background(), id) })
+		n.bg.Go(func() { answers <- n.peers.Connect(context.Background(), id) })
 	}
 	late := time.NewTimer(greetPatience)
 	defer late.Stop()

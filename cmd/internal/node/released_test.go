@@ -526,7 +526,7 @@ func TestVotesAreOlderThanTheLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = startAlone(t, dir, nil)
-	if !errors.Is(err, shardgroup.ErrPart) || !strings.Contains(err.Error(), "raft.db is older than the log") {
+	if !errors.Is(err, shardgroup.ErrBadStore) || !strings.Contains(err.Error(), "raft.db is older than the log") {
 		t.Fatalf("with votes of before: %v", err)
 	}
 	if err := os.WriteFile(votes, now, 0o600); err != nil {

@@ -348,7 +348,7 @@ func TestSessionMessages(t *testing.T) {
 		locks := func() (n int) {
 			for _, x := range s.nodes {
 				for _, g := range x.host.Groups() {
-					n += g.LocksUpFront()
+					n += g.PessimisticLockCount()
 				}
 			}
 			return n

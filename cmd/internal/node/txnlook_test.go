@@ -59,7 +59,7 @@ func (p *pair) prepare(ttl time.Duration) txn.ID {
 	_, _ = rand.Read(id.Random[:])
 	n := p.d.Nodes()[0]
 	if a, err := n.engine.Commits.Step(p.t.Context(), &fsm.Txn{ID: id, Partition: p.at(p.other), Prepare: &fsm.Prepare{
-		Home: p.at(p.home), Deadline: n.clock.Now().Add(ttl), Born: n.clock.Now(),
+		CoordinatorPartition: p.at(p.home), Deadline: n.clock.Now().Add(ttl), FirstAttempt: n.clock.Now(),
 		Part: txn.Part{Writes: []txn.Write{{Collection: p.coll, ID: p.other, Ops: []txn.Op{{Op: api.OpPut, Body: body}}}}},
 	}}); err != nil || a.State != txn.Prepared {
 		p.t.Fatalf("prepare: %+v, %v", a, err)

@@ -50,7 +50,7 @@ func TestLeftBehind(t *testing.T) {
 	part := func(id string) txn.Part {
 		return txn.Part{Writes: []txn.Write{{Collection: coll.ID, ID: id, Ops: []txn.Op{{Op: api.OpPut, Body: body}}}}}
 	}
-	step := func(x fsm.Txn) txn.Answer {
+	step := func(x fsm.Txn) txn.Response {
 		t.Helper()
 		a, err := r.Step(ctx, &x)
 		if err != nil {
@@ -62,7 +62,7 @@ func TestLeftBehind(t *testing.T) {
 		id.Time = uint64(db.Now())
 		_, _ = rand.Read(id.Random[:])
 		a := step(fsm.Txn{ID: id, Partition: at(other), Prepare: &fsm.Prepare{
-			Home: at(home), Deadline: d.Nodes()[0].clock.Now().Add(ttl), Born: d.Nodes()[0].clock.Now(), Part: part(other),
+			CoordinatorPartition: at(home), Deadline: d.Nodes()[0].clock.Now().Add(ttl), FirstAttempt: d.Nodes()[0].clock.Now(), Part: part(other),
 		}})
 		if a.State != txn.Prepared {
 			t.Fatalf("prepare: %+v", a)

@@ -62,7 +62,7 @@ func findUser(ctx context.Context, db *client.DB, known *api.AccessReply, state 
 	if err == nil {
 		return &placement.User{User: api.User{Name: q.User, Roles: d.Roles}}, nil
 	}
-	if user := state.Claimed(q.User, q.Groups); user != nil && len(q.Roles) == 0 && exit.HasCode(err, api.CodeUnsupported) {
+	if user := state.TokenUser(q.User, q.Groups); user != nil && len(q.Roles) == 0 && exit.HasCode(err, api.CodeUnsupported) {
 		return user, nil // an older server
 	}
 	if exit.HasCode(err, api.CodeNotAllowed) {

@@ -535,7 +535,7 @@ func (r *Service) localFindings(ctx context.Context, group placement.GroupID, id
 	}
 	wait, cancel := context.WithTimeout(ctx, r.Opts.AttemptTimeout/2)
 	defer cancel()
-	found, err := g.Findings(wait, id, index)
+	found, err := g.CheckResult(wait, id, index)
 	response := []byte{router.PeerVersion, findingsReady}
 	var halted *shardgroup.HaltError
 	switch {
@@ -544,7 +544,7 @@ func (r *Service) localFindings(ctx context.Context, group placement.GroupID, id
 		return append(response, body...), err
 	case errors.Is(err, shardgroup.ErrTimeout):
 		response[1] = findingsPending
-	case errors.Is(err, shardgroup.ErrNoSurvey):
+	case errors.Is(err, shardgroup.ErrNoCheckResult):
 		response[1] = findingsMissed
 	case errors.As(err, &halted):
 		response[1] = findingsStopped
@@ -580,8 +580,8 @@ type markResponse struct{ index uint64 }
 func (a *markResponse) Fields(c *router.Codec) { router.Fixed64(c, &a.index) }
 
 func markLocal(ctx context.Context, g router.Group, q *markRequest) (*markResponse, error) {
-	index, err := g.Mark(ctx, q.mark)
-	if errors.Is(err, shardgroup.ErrNoSurvey) {
+	index, err := g.BeginCheck(ctx, q.mark)
+	if errors.Is(err, shardgroup.ErrNoCheckResult) {
 		return &markResponse{}, nil
 	}
 	return &markResponse{index}, err
@@ -636,7 +636,7 @@ func (f *findings) Fields(c *router.Codec) {
 		router.Bytes(c, &r.Key, maxFindingBytes)
 		router.Fixed64(c, &r.Sum)
 	})
-	router.Bool(c, &f.Cut)
+	router.Bool(c, &f.Truncated)
 	router.List(c, &f.Faults, 4, math.MaxInt, func(c *router.Codec, x *fsm.Fault) {
 		router.Uvarint(c, &x.Partition)
 		router.Uvarint(c, &x.Collection)

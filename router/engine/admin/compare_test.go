@@ -184,13 +184,13 @@ func TestCheckFinds(t *testing.T) {
 		{"a replica that missed one mark", func(node placement.NodeID, k fsm.Mark, f *fsm.Findings) (*fsm.Findings, error) {
 			if node == "n2" && misses == 0 {
 				misses++
-				return nil, shardgroup.ErrNoSurvey
+				return nil, shardgroup.ErrNoCheckResult
 			}
 			return f, nil
 		}, ""},
 		{"a replica that misses every mark", func(node placement.NodeID, k fsm.Mark, f *fsm.Findings) (*fsm.Findings, error) {
 			if node == "n2" {
-				return nil, shardgroup.ErrNoSurvey
+				return nil, shardgroup.ErrNoCheckResult
 			}
 			return f, nil
 		}, "n2 was not compared: it had no findings of 4 marks in a row"},
@@ -327,7 +327,7 @@ func FuzzFindings(f *testing.F) {
 		Collections: []fsm.CollectionStats{{Collection: 5, Documents: 1, Bytes: 1 << 40, Rows: 3}},
 		Requests:    7, Owned: []placement.PartitionID{3, 270}, RequestsAt: 50,
 		HistoryAt: []fsm.HistoryHorizon{{Collection: 5, At: 60}},
-		Rows:      []fsm.RowSum{{Key: []byte{1, 2, 3}, Sum: 4}}, Cut: true,
+		Rows:      []fsm.RowSum{{Key: []byte{1, 2, 3}, Sum: 4}}, Truncated: true,
 		Faults:      []fsm.Fault{{Partition: 3, Collection: 5, ID: "é", Text: "why"}},
 		FaultsFound: 1000,
 	}

@@ -37,7 +37,7 @@ type LocalMembers interface {
 	Change(ctx context.Context, g placement.GroupID, c placement.Change, at uint64) error
 	// Building asks a node how far it is with a replica; commit is as from
 	// Configuration.
-	Building(ctx context.Context, node placement.NodeID, g placement.GroupID, generation, commit uint64) (placement.Building, error)
+	Building(ctx context.Context, node placement.NodeID, g placement.GroupID, generation, commit uint64) (placement.BuildProgress, error)
 }
 
 // errLater ends a step that has to wait for others. It is no failure, and the
@@ -118,29 +118,29 @@ func (r *Reconciler) change(ctx context.Context, g placement.GroupID) error {
 		v = r.opts.Placement.View()
 	}
 	c := v.NextChange(g, r.opts.Self.ID, servers, r.building(ctx, v, g, servers, commit))
-	switch c.Act {
+	switch c.Action {
 	case placement.Nothing:
 		return errLater
 	case placement.Report:
 		return router.Propose(ctx, r.opts.Placement, placement.Command{Settle: &c.Settle})
-	case placement.HandOver:
+	case placement.TransferLeadership:
 		return local.Transfer(ctx, g, "")
 	}
 	if err := local.Change(ctx, g, c, at); err != nil {
 		return err
 	}
-	r.opts.Logger.Info("members changed", "group", g.String(), "change", c.Act.String(), "node", c.Server.Node, "incarnation", c.Server.Incarnation)
+	r.opts.Logger.Info("members changed", "group", g.String(), "change", c.Action.String(), "node", c.Server.Node, "incarnation", c.Server.Incarnation)
 	return nil
 }
 
 // building asks the nodes that have to build a replica how far they are. One that is no
 // member yet gets no entries, so nobody waits until it has caught up.
-func (r *Reconciler) building(ctx context.Context, v *placement.View, g placement.GroupID, servers []placement.Server, commit uint64) map[placement.NodeID]placement.Building {
+func (r *Reconciler) building(ctx context.Context, v *placement.View, g placement.GroupID, servers []placement.Server, commit uint64) map[placement.NodeID]placement.BuildProgress {
 	ctx, cancel := context.WithTimeout(ctx, 2*buildingPatience)
 	defer cancel()
 	var mu sync.Mutex
 	var all sync.WaitGroup
-	states := map[placement.NodeID]placement.Building{}
+	states := map[placement.NodeID]placement.BuildProgress{}
 	for n, generation := range v.Builds(g) {
 		until := commit
 		if !slices.ContainsFunc(servers, func(s placement.Server) bool { return s.Node == n }) {

@@ -55,14 +55,14 @@ func (m *mover) Configuration(context.Context, placement.GroupID) ([]placement.S
 }
 
 func (m *mover) Change(_ context.Context, g placement.GroupID, c placement.Change, at uint64) error {
-	m.done = append(m.done, fmt.Sprintf("%s: %s %s at %d", g, c.Act, c.Server.Node, at))
-	if c.Act == placement.Remove {
+	m.done = append(m.done, fmt.Sprintf("%s: %s %s at %d", g, c.Action, c.Server.Node, at))
+	if c.Action == placement.Remove {
 		m.servers = slices.DeleteFunc(m.servers, func(s placement.Server) bool { return s == c.Server })
 	}
 	return nil
 }
 
-func (m *mover) Building(context.Context, placement.NodeID, placement.GroupID, uint64, uint64) (placement.Building, error) {
+func (m *mover) Building(context.Context, placement.NodeID, placement.GroupID, uint64, uint64) (placement.BuildProgress, error) {
 	return placement.Absent, errors.New("down")
 }
 
@@ -121,8 +121,8 @@ func (m *raced) Configuration(ctx context.Context, g placement.GroupID) ([]place
 	before := slices.Clone(m.servers)
 	m.servers = slices.DeleteFunc(m.servers, func(s placement.Server) bool { return s.Node == "c" })
 	c := m.service.View().NextChange(g, "a", m.servers, nil)
-	if c.Act != placement.Report {
-		return nil, 0, 0, fmt.Errorf("%s after c was removed", c.Act)
+	if c.Action != placement.Report {
+		return nil, 0, 0, fmt.Errorf("%s after c was removed", c.Action)
 	}
 	if _, err := m.service.Propose(ctx, placement.Command{Settle: &c.Settle}); err != nil {
 		return nil, 0, 0, err

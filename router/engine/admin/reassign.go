@@ -64,7 +64,7 @@ func followMap(v *placement.View, p placement.PartitionID, id placement.GroupID,
 	}
 	discard := &fsm.MoveDiscard{Left: x.Held == placement.HeldFenced, Documents: 500, Bytes: 1 << 20}
 	switch own := v.Owners[p] == id; {
-	case x.Held == placement.HeldNothing, own && x.Held == placement.HeldOwned, own && x.Held == placement.HeldPart:
+	case x.Held == placement.HeldNothing, own && x.Held == placement.HeldOwned, own && x.Held == placement.HeldPartial:
 		return nil
 	case own && x.Held == placement.HeldFenced:
 		return []fsm.Command{step(fsm.Move{Unfence: &fsm.MoveUnfence{}})}

@@ -202,7 +202,7 @@ func (r *Reconciler) look(ctx context.Context) {
 	if !ok || known != r.opts.Self {
 		r.do(ctx, "register", func(ctx context.Context) error { return r.opts.Placement.Register(ctx, r.opts.Self) })
 	}
-	if c := r.opts.Local.Recovery(); c != nil && !v.Knows(c) {
+	if c := r.opts.Local.Recovery(); c != nil && !v.HasRecovery(c) {
 		r.do(ctx, "report the recovery", func(ctx context.Context) error { return r.report(ctx, c) })
 	}
 	replicas := r.opts.Local.Replicas()
@@ -240,7 +240,7 @@ func (r *Reconciler) look(ctx context.Context) {
 	}
 	for _, drop := range steps.Drop {
 		r.do(ctx, fmt.Sprintf("drop %d in %s", drop.Collection, drop.Group), func(ctx context.Context) error {
-			dropped, err := r.proposed(ctx, drop.Group, fsm.Command{Drop: &fsm.Drop{Collection: drop.Collection, Unheld: router.IsVault(v, drop.Collection)}})
+			dropped, err := r.proposed(ctx, drop.Group, fsm.Command{Drop: &fsm.Drop{Collection: drop.Collection, IgnoreLeases: router.IsVault(v, drop.Collection)}})
 			if err != nil {
 				return err
 			}

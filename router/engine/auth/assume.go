@@ -33,7 +33,7 @@ func (r *Authorizer) Assume(v *placement.View, caller *Principal, req *api.Acces
 	if len(q.Roles) > 0 {
 		user = &placement.User{User: api.User{Name: q.User, Roles: q.Roles}}
 	} else if !known {
-		user = v.Claimed(q.User, q.Groups)
+		user = v.TokenUser(q.User, q.Groups)
 	}
 	switch {
 	case user == nil:

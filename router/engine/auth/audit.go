@@ -298,7 +298,7 @@ func (r *Authorizer) Audit(ctx context.Context, req *api.AuditRequest) (*api.Aud
 		return nil, api.Refuse(api.CodeBadRequest, "there is no shard group g%d", req.Group)
 	}
 	e = r.OnLeader(ctx, v, placement.GroupID(req.Group), req.Direct, router.Subject{}, func(ctx context.Context, g router.Group) error {
-		if _, err := g.Look(ctx, nil); err != nil { // confirms leadership and that the log is applied
+		if _, err := g.ReadClock(ctx, nil); err != nil { // confirms leadership and that the log is applied
 			return err
 		}
 		p, err := g.AuditRecords(req.From, most)

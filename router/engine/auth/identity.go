@@ -41,7 +41,7 @@ func (i *Identity) In(v *placement.View) *placement.User {
 				return nil
 			}
 		}
-		return v.Claimed(i.User, i.Claims.Groups)
+		return v.TokenUser(i.User, i.Claims.Groups)
 	}
 	u, ok := v.User(i.User)
 	if !ok || expired(u) || i.Key != nil && subtle.ConstantTimeCompare(u.Credentials.StoredKey, i.Key) != 1 {

@@ -63,11 +63,12 @@ func (l *Logins) Token(ctx context.Context, token, from, protocol string) (*Iden
 // bindAccount rejects a user whom SCIM has not provisioned or has deactivated, and otherwise ties the login to
 // the user's current activation.
 func (l *Logins) bindAccount(ctx context.Context, who *Identity) *api.Error {
-	if l.view().Claimed(who.User, nil) == nil && l.refresh != nil { // another node may have provisioned it a moment ago
+	// Another node may have provisioned it a moment ago.
+	if l.view().TokenUser(who.User, nil) == nil && l.refresh != nil {
 		l.refresh(ctx)
 	}
 	v := l.view()
-	if v.Claimed(who.User, nil) == nil {
+	if v.TokenUser(who.User, nil) == nil {
 		return api.Refuse(api.CodeNotLoggedIn, "user %s is deactivated, or has not been provisioned (assign the user to the application at the provider)", who.User)
 	}
 	if account := v.Account(who.User); account != nil {

@@ -55,7 +55,7 @@ type evaluatedDoc struct {
 	cause docKey // the delete for which a reference has visited it
 
 	ops          []txn.Op // that store the result; nil: the log carries the items
-	gives, takes []unique.Held
+	gives, takes []unique.Claim
 	values       []byte     // the body that has the values in takes, as errors may show it
 	rejection    *api.Error // why the transaction cannot commit
 }
@@ -127,7 +127,7 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 		}
 	}
 	// An earlier attempt of a transaction that is older than an index may have committed without entries.
-	older := slices.ContainsFunc(coll.Indexes, func(x placement.Index) bool { return x.Holds() && t.ID.Time < max(x.CreatedAt, x.GlobalAt) })
+	older := slices.ContainsFunc(coll.Indexes, func(x placement.Index) bool { return x.HasValueEntries() && t.ID.Time < max(x.CreatedAt, x.GlobalAt) })
 	exists := existingIn(c)
 	for _, d := range docs {
 		d.exists = exists

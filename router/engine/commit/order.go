@@ -56,7 +56,7 @@ func (t *Transaction) orderInserts(ctx context.Context, all []insertion) *api.Er
 	}
 	floor, e := t.r.PositionFloor(ctx)
 	for i, in := range all {
-		in.part.Writes[in.write].Lead = uint32(len(all) - 1 - i)
+		in.part.Writes[in.write].CreatedOffset = uint32(len(all) - 1 - i)
 	}
 	t.order = txn.Order{Inserts: uint32(len(all)), After: floor}
 	for _, part := range t.Parts {

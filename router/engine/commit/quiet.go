@@ -19,7 +19,7 @@ const (
 // serveSnapshotStep is snapshotLocal that notes failures.
 func (r *Committer) serveSnapshotStep(ctx context.Context, g router.Group, q *snapshotRequest) (*snapshotResponse, error) {
 	a, err := snapshotLocal(ctx, g, q)
-	if q.step == txn.CutRelease || q.step != clockStep && err != nil {
+	if q.step == txn.ReleaseFence || q.step != clockStep && err != nil {
 		r.snapshotFailed.Store(new(time.Now()))
 	}
 	return a, err

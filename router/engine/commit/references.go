@@ -496,7 +496,7 @@ func (t *Transaction) ReferenceConflict(ctx context.Context, c *txn.Conflict) er
 func (t *Transaction) documentOf(c *txn.Conflict) docKey {
 	key := docKey{t.names[c.Collection], c.ID}
 	if unique.IsEntries(c.Collection) {
-		key.id = t.entries[entryName(&unique.Held{In: c.Collection, Entry: c.ID})].id
+		key.id = t.entries[entryName(&unique.Claim{Collection: c.Collection, Entry: c.ID})].id
 	}
 	return key
 }

@@ -28,10 +28,10 @@ func (r *Committer) Resolve(ctx context.Context, id api.RequestID, coordinator p
 }
 
 // decide aborts a transaction unless it has committed, and returns its outcome.
-func (r *Committer) decide(ctx context.Context, id txn.ID, coordinator placement.PartitionID) (txn.Answer, error) {
-	a, err := r.Step(ctx, &fsm.Txn{ID: id, Partition: coordinator, Settle: &fsm.Settle{Abort: true}})
+func (r *Committer) decide(ctx context.Context, id txn.ID, coordinator placement.PartitionID) (txn.Response, error) {
+	a, err := r.Step(ctx, &fsm.Txn{ID: id, Partition: coordinator, Push: &fsm.PushTxn{Abort: true}})
 	if err != nil {
 		return a, err
 	}
-	return shardgroup.Inquire(ctx, r, id, coordinator, true, 0, a)
+	return shardgroup.RecoverStatus(ctx, r, id, coordinator, true, 0, a)
 }

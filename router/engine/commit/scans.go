@@ -98,7 +98,7 @@ func (t *Transaction) withScans(v *placement.View) participants {
 	for group, owned := range v.PartitionsByGroup() {
 		ranges := slices.Clone(t.scans)
 		for i := range ranges {
-			ranges[i].Group = txn.Share{Epoch: v.Epoch, Partitions: uint32(len(owned))}
+			ranges[i].Group = txn.GroupPartitions{Epoch: v.Epoch, Partitions: uint32(len(owned))}
 		}
 		p, ok := chosen[group]
 		if !ok {

@@ -60,7 +60,7 @@ func TestScanIgnoresEarlierVotes(t *testing.T) {
 	users, _ := v.Collection("users")
 	home := router.PartitionOf(v, users, "a")
 	other := v.PartitionsOf(3 - v.Owner(home))[0]
-	if _, err := r.Step(t.Context(), &fsm.Txn{ID: txn.ID(req.ID), Partition: other, Prepare: &fsm.Prepare{Home: home, Deadline: hlc.Max}}); err != nil {
+	if _, err := r.Step(t.Context(), &fsm.Txn{ID: txn.ID(req.ID), Partition: other, Prepare: &fsm.Prepare{CoordinatorPartition: home, Deadline: hlc.Max}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, e := r.Commit(t.Context(), req); e == nil || e.Code != api.CodeTxnAborted {

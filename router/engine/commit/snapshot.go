@@ -33,8 +33,8 @@ func (r *Committer) txnTimeout() time.Duration {
 	return r.Opts.RoundTrip.Extend(defaultTxnTimeout, leader.FenceRoundTrips)
 }
 
-// snapshotQueues takes consistent snapshots (txn.Cut). Requests that arrive during a snapshot share the next
-// one, which begins after all of them have arrived.
+// snapshotQueues takes consistent snapshots (txn.SnapshotProtocol). Requests that arrive during a snapshot share the
+// next one, which begins after all of them have arrived.
 type snapshotQueues struct {
 	mu     sync.Mutex
 	queues map[string]*snapshotQueue // by epoch and groups
@@ -58,7 +58,7 @@ type snapshotRun struct {
 	done chan struct{}
 	// Valid after done.
 	At    hlc.Timestamp
-	Kept  map[placement.CollectionID]shardgroup.Kept
+	Kept  map[placement.CollectionID]shardgroup.CollectionCount
 	Exact bool // Kept is exact at At: no included transaction was resolved after the count
 	err   *api.Error
 }
@@ -171,10 +171,10 @@ func (r *Committer) takeSnapshot(ctx context.Context, run *snapshotRun) {
 
 // snapshotReply holds the responses to a batch of snapshot messages.
 type snapshotReply struct {
-	ms      []txn.CutMessage
-	fenced  txn.Fenced
-	kept    []shardgroup.Kept
-	answers []txn.Answer
+	ms      []txn.SnapshotMessage
+	fenced  txn.FenceResponse
+	kept    []shardgroup.CollectionCount
+	answers []txn.Response
 	errs    []error
 }
 
@@ -183,14 +183,14 @@ func (r *Committer) trySnapshot(ctx context.Context, run *snapshotRun) *api.Erro
 	timeout := r.Opts.RoundTrip.Extend(snapshotTimeout, leader.FenceRoundTrips)
 	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	c := txn.NewCut(run.groups)
+	c := txn.NewSnapshotProtocol(run.groups)
 	c.NotBefore(run.least)
-	kept := make(map[placement.CollectionID]shardgroup.Kept, len(run.counts))
+	kept := make(map[placement.CollectionID]shardgroup.CollectionCount, len(run.counts))
 	arrived := make(chan snapshotReply)
 	pending := 0
-	send := func(ms []txn.CutMessage) {
+	send := func(ms []txn.SnapshotMessage) {
 		for _, batch := range r.snapshotBatches(run.view, ms) {
-			if batch[0].Step == txn.CutRelease {
+			if batch[0].Step == txn.ReleaseFence {
 				// The result does not depend on its delivery.
 				r.txns.start(func(ctx context.Context) {
 					ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -215,7 +215,7 @@ func (r *Committer) trySnapshot(ctx context.Context, run *snapshotRun) *api.Erro
 					first = x.errs[i]
 				}
 				send(c.Lost(m))
-			case m.Step == txn.CutFence:
+			case m.Step == txn.FenceWrites:
 				for i, id := range run.counts {
 					sum := kept[id]
 					sum.Documents += x.kept[i].Documents
@@ -223,11 +223,11 @@ func (r *Committer) trySnapshot(ctx context.Context, run *snapshotRun) *api.Erro
 					sum.Bound = max(sum.Bound, x.kept[i].Bound)
 					kept[id] = sum
 				}
-				send(c.Fenced(m, x.fenced))
-			case m.Step == txn.CutAsk:
-				send(c.Asked(m, x.answers[i]))
-			case m.Step == txn.CutPromise:
-				c.Promised(m)
+				send(c.HandleFence(m, x.fenced))
+			case m.Step == txn.QueryStatus:
+				send(c.HandleStatus(m, x.answers[i]))
+			case m.Step == txn.CloseTimestamp:
+				c.HandleClosed(m)
 			}
 		}
 	}
@@ -256,39 +256,42 @@ func isAmong(sorted []placement.GroupID, g placement.GroupID) bool {
 }
 
 // snapshotBatches groups messages into requests, each for one node.
-func (r *Committer) snapshotBatches(v *placement.View, ms []txn.CutMessage) [][]txn.CutMessage {
-	var out [][]txn.CutMessage
+func (r *Committer) snapshotBatches(v *placement.View, ms []txn.SnapshotMessage) [][]txn.SnapshotMessage {
+	var out [][]txn.SnapshotMessage
 	open := map[placement.GroupID]int{} // index in out of the open batch, by the coordinator partition's group
 	for _, m := range ms {
-		if m.Step != txn.CutAsk {
-			out = append(out, []txn.CutMessage{m})
+		if m.Step != txn.QueryStatus {
+			out = append(out, []txn.SnapshotMessage{m})
 			continue
 		}
-		g := v.Owner(m.Home)
+		g := v.Owner(m.CoordinatorPartition)
 		if i, ok := open[g]; ok && len(out[i]) < inquiryBatch {
 			out[i] = append(out[i], m)
 			continue
 		}
 		open[g] = len(out)
-		out = append(out, []txn.CutMessage{m})
+		out = append(out, []txn.SnapshotMessage{m})
 	}
 	return out
 }
 
 // sendSnapshotMessages delivers the messages for one group.
-func (r *Committer) sendSnapshotMessages(ctx context.Context, run *snapshotRun, ms []txn.CutMessage) snapshotReply {
+func (r *Committer) sendSnapshotMessages(
+	ctx context.Context, run *snapshotRun, ms []txn.SnapshotMessage,
+) snapshotReply {
 	x := snapshotReply{ms: ms, errs: make([]error, len(ms))}
-	if ms[0].Step == txn.CutAsk {
-		x.answers = make([]txn.Answer, len(ms))
+	if ms[0].Step == txn.QueryStatus {
+		x.answers = make([]txn.Response, len(ms))
 		steps := make([]*step, len(ms))
 		for i, m := range ms {
-			steps[i] = &step{x: &fsm.Txn{ID: m.ID, Partition: m.Home, Settle: &fsm.Settle{Raise: m.At}}}
+			steps[i] = &step{x: &fsm.Txn{ID: m.ID, Partition: m.CoordinatorPartition, Push: &fsm.PushTxn{Raise: m.At}}}
 		}
 		r.steps(ctx, run.view, steps, 0)
 		r.Parallel(len(steps), func(i int) {
 			s, m := steps[i], ms[i]
 			if x.errs[i] = s.err; s.err == nil {
-				x.answers[i], x.errs[i] = shardgroup.Inquire(ctx, r, m.ID, m.Home, false, m.At, s.answer)
+				x.answers[i], x.errs[i] = shardgroup.RecoverStatus(ctx, r, m.ID, m.CoordinatorPartition, false, m.At,
+					s.answer)
 			}
 		})
 		return x
@@ -296,10 +299,10 @@ func (r *Committer) sendSnapshotMessages(ctx context.Context, run *snapshotRun, 
 	m := ms[0]
 	q := &snapshotRequest{step: m.Step, group: m.Group, term: m.Term, token: m.Token}
 	switch m.Step {
-	case txn.CutFence:
+	case txn.FenceWrites:
 		q.all, q.collections, q.counts = run.all, run.colls, run.counts
-	case txn.CutPromise:
-		q.promise = fsm.Promise{To: m.At, Epoch: run.view.Epoch, Partitions: run.view.PartitionsOf(m.Group)}
+	case txn.CloseTimestamp:
+		q.promise = fsm.CloseTimestamp{To: m.At, Epoch: run.view.Epoch, Partitions: run.view.PartitionsOf(m.Group)}
 	}
 	a, err := r.snapshotCall.Once(ctx, run.view, q)
 	if x.errs[0] = err; err == nil {
@@ -334,41 +337,41 @@ func (r *Committer) ReadTimestamp(ctx context.Context, v *placement.View, groups
 }
 
 // clockStep reads one group's clock and undecided transactions. It confirms leadership but sets no fence.
-const clockStep txn.CutStep = 0
+const clockStep txn.SnapshotStep = 0
 
 // snapshotRequest is one step of a consistent snapshot, for one group's leader.
 type snapshotRequest struct {
-	step  txn.CutStep
+	step  txn.SnapshotStep
 	group placement.GroupID
 
 	all                 bool
 	collections, counts []placement.CollectionID
 
 	term, token uint64
-	promise     fsm.Promise
+	promise     fsm.CloseTimestamp
 }
 
 func (q *snapshotRequest) GroupID() placement.GroupID { return q.group }
 
 // reads reports whether the step returns the group's clock and undecided transactions.
-func (q *snapshotRequest) reads() bool { return q.step == clockStep || q.step == txn.CutFence }
+func (q *snapshotRequest) reads() bool { return q.step == clockStep || q.step == txn.FenceWrites }
 
 func (q *snapshotRequest) Fields(c *router.Codec) {
 	c.Version()
 	router.Byte(c, &q.step)
 	router.Uvarint(c, &q.group)
 	switch q.step {
-	case clockStep, txn.CutFence:
+	case clockStep, txn.FenceWrites:
 		router.Bool(c, &q.all)
 		router.List(c, &q.collections, 1, maxSnapshotCollections, router.Uvarint)
 		router.List(c, &q.counts, 1, maxSnapshotCollections, router.Uvarint)
-	case txn.CutPromise, txn.CutRelease:
+	case txn.CloseTimestamp, txn.ReleaseFence:
 		router.Uvarint(c, &q.term)
 		router.Uvarint(c, &q.token)
 	default:
 		c.Reject("step %d", q.step)
 	}
-	if q.step == txn.CutPromise {
+	if q.step == txn.CloseTimestamp {
 		router.Fixed64(c, &q.promise.To)
 		router.Uvarint(c, &q.promise.Epoch)
 		router.List(c, &q.promise.Partitions, 1, txn.MaxParticipants, router.Uvarint)
@@ -378,8 +381,8 @@ func (q *snapshotRequest) Fields(c *router.Codec) {
 // snapshotResponse is the result of a step. It is empty unless the step reads.
 type snapshotResponse struct {
 	request *snapshotRequest
-	fenced  txn.Fenced
-	kept    []shardgroup.Kept // one for each of request.counts
+	fenced  txn.FenceResponse
+	kept    []shardgroup.CollectionCount // one for each of request.counts
 }
 
 func (a *snapshotResponse) Expect(q *snapshotRequest) { a.request = q }
@@ -392,15 +395,16 @@ func (a *snapshotResponse) Fields(c *router.Codec) {
 	router.Uvarint(c, &a.fenced.Term)
 	router.Uvarint(c, &a.fenced.Token)
 	router.Fixed64(c, &a.fenced.Clock)
-	router.List(c, &a.fenced.Undecided, txn.IDLen+1, txn.MaxUndecided+1, func(c *router.Codec, o *txn.Open) {
+	router.List(c, &a.fenced.Undecided, txn.IDLen+1, txn.MaxUndecided+1, func(c *router.Codec, o *txn.UnresolvedTxn) {
 		router.TxnID(c, &o.ID)
-		router.Uvarint(c, &o.Home)
+		router.Uvarint(c, &o.CoordinatorPartition)
 	})
-	router.List(c, &a.kept, 2, maxSnapshotCollections, func(c *router.Codec, k *shardgroup.Kept) {
+	router.List(c, &a.kept, 2, maxSnapshotCollections, func(c *router.Codec, k *shardgroup.CollectionCount) {
 		router.Uvarint(c, &k.Documents)
 		router.Uvarint(c, &k.Bytes)
 	})
-	if c.Trailer(slices.ContainsFunc(a.kept, func(k shardgroup.Kept) bool { return k.Bound != 0 })) { // from level 4 on
+	// From level 4 on.
+	if c.Trailer(slices.ContainsFunc(a.kept, func(k shardgroup.CollectionCount) bool { return k.Bound != 0 })) {
 		for i := range a.kept {
 			router.Uvarint(c, &a.kept[i].Bound)
 		}
@@ -420,25 +424,25 @@ func snapshotLocal(ctx context.Context, g router.Group, q *snapshotRequest) (a *
 	switch q.step {
 	case clockStep:
 		var whole bool
-		whole, err = g.Wholly(func() (err error) { a.fenced, err = g.Look(ctx, collections); return err })
+		whole, err = g.ReadWhole(func() (err error) { a.fenced, err = g.ReadClock(ctx, collections); return err })
 		a.fenced.Undecided = a.fenced.Undecided[:min(len(a.fenced.Undecided), 1)] // the caller only tests for presence
 		if !whole && err == nil {
-			a.fenced.Undecided = []txn.Open{{}} // an incoming partition may have some
+			a.fenced.Undecided = []txn.UnresolvedTxn{{}} // an incoming partition may have some
 		}
-	case txn.CutFence:
+	case txn.FenceWrites:
 		a.fenced, a.kept, err = g.Fence(ctx, collections, q.counts)
 		a.fenced.Undecided = distinctTxns(a.fenced.Undecided)
-	case txn.CutPromise:
-		err = g.Redeem(ctx, q.term, q.token, q.promise)
-	case txn.CutRelease:
-		g.Release(q.term, q.token)
+	case txn.CloseTimestamp:
+		err = g.CloseAndRelease(ctx, q.term, q.token, q.promise)
+	case txn.ReleaseFence:
+		g.ReleaseFence(q.term, q.token)
 	}
 	return a, err
 }
 
 // distinctTxns removes duplicates, and truncates the list to one more than txn.MaxUndecided.
-func distinctTxns(all []txn.Open) []txn.Open {
-	slices.SortFunc(all, func(a, b txn.Open) int {
+func distinctTxns(all []txn.UnresolvedTxn) []txn.UnresolvedTxn {
+	slices.SortFunc(all, func(a, b txn.UnresolvedTxn) int {
 		return cmp.Or(cmp.Compare(a.ID.Time, b.ID.Time), bytes.Compare(a.ID.Random[:], b.ID.Random[:]))
 	})
 	all = slices.Compact(all)

@@ -21,20 +21,20 @@ import (
 func FuzzSnapshotRequest(f *testing.F) {
 	FuzzPeerMessage(f, map[string]*snapshotRequest{
 		"010003000207ac0200":                   {step: clockStep, group: 3, collections: []placement.CollectionID{7, 300}, counts: []placement.CollectionID{}},
-		"01010301000107":                       {step: txn.CutFence, group: 3, all: true, collections: []placement.CollectionID{}, counts: []placement.CollectionID{7}},
-		"010303040511223344556677880902008e02": {step: txn.CutPromise, group: 3, term: 4, token: 5, promise: fsm.Promise{To: 0x1122334455667788, Epoch: 9, Partitions: []placement.PartitionID{0, 270}}},
-		"0104030405":                           {step: txn.CutRelease, group: 3, term: 4, token: 5},
+		"01010301000107":                       {step: txn.FenceWrites, group: 3, all: true, collections: []placement.CollectionID{}, counts: []placement.CollectionID{7}},
+		"010303040511223344556677880902008e02": {step: txn.CloseTimestamp, group: 3, term: 4, token: 5, promise: fsm.CloseTimestamp{To: 0x1122334455667788, Epoch: 9, Partitions: []placement.PartitionID{0, 270}}},
+		"0104030405":                           {step: txn.ReleaseFence, group: 3, term: 4, token: 5},
 	})
 }
 
 func FuzzSnapshotResponse(f *testing.F) {
 	const released = "0104050000000000000006010000000000000008000000000000000000000000000000008e0201ac02f0a204"
-	fence, release := &snapshotRequest{step: txn.CutFence, counts: []placement.CollectionID{7}}, &snapshotRequest{step: txn.CutRelease}
-	a := &snapshotResponse{fence, txn.Fenced{Term: 4, Token: 5, Clock: 6, Undecided: []txn.Open{{ID: txn.ID{Time: 8}, Home: 270}}}, []shardgroup.Kept{{Documents: 300, Bytes: 70_000}}}
+	fence, release := &snapshotRequest{step: txn.FenceWrites, counts: []placement.CollectionID{7}}, &snapshotRequest{step: txn.ReleaseFence}
+	a := &snapshotResponse{fence, txn.FenceResponse{Term: 4, Token: 5, Clock: 6, Undecided: []txn.UnresolvedTxn{{ID: txn.ID{Time: 8}, CoordinatorPartition: 270}}}, []shardgroup.CollectionCount{{Documents: 300, Bytes: 70_000}}}
 	CheckPeerMessage(f, a, released, func() *snapshotResponse { return &snapshotResponse{request: fence} })
 	CheckPeerMessage(f, &snapshotResponse{request: release}, "01", func() *snapshotResponse { return &snapshotResponse{request: release} })
 	body, _ := router.Encode(a)
-	if router.Decode(body, &snapshotResponse{request: &snapshotRequest{step: txn.CutFence}}) == nil {
+	if router.Decode(body, &snapshotResponse{request: &snapshotRequest{step: txn.FenceWrites}}) == nil {
 		f.Error("a count that was not requested is accepted")
 	}
 	f.Add(body)
@@ -227,10 +227,10 @@ type crowded struct {
 	transactions, partitions int
 }
 
-func (g crowded) Fence(context.Context, []placement.CollectionID, []placement.CollectionID) (f txn.Fenced, _ []shardgroup.Kept, _ error) {
+func (g crowded) Fence(context.Context, []placement.CollectionID, []placement.CollectionID) (f txn.FenceResponse, _ []shardgroup.CollectionCount, _ error) {
 	for range g.partitions {
 		for i := range g.transactions {
-			f.Undecided = append(f.Undecided, txn.Open{ID: txn.ID{Time: uint64(i)}})
+			f.Undecided = append(f.Undecided, txn.UnresolvedTxn{ID: txn.ID{Time: uint64(i)}})
 		}
 	}
 	return f, nil, nil
@@ -239,7 +239,7 @@ func (g crowded) Fence(context.Context, []placement.CollectionID, []placement.Co
 // The answer of a group with many transactions can be read.
 func TestFenceOfManyTransactions(t *testing.T) {
 	for _, tc := range []struct{ transactions, partitions, want int }{{300, 90, 300}, {txn.MaxUndecided + 500, 1, txn.MaxUndecided + 1}} {
-		q := &snapshotRequest{step: txn.CutFence}
+		q := &snapshotRequest{step: txn.FenceWrites}
 		a, err := snapshotLocal(t.Context(), crowded{nil, tc.transactions, tc.partitions}, q)
 		if err == nil {
 			body, _ := router.Encode(a)

@@ -261,7 +261,7 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 	t.By, _ = audit.Of(ctx)
 	t.span = trace.Of(ctx)
 	t.readCatalog, _ = ctx.Value(readCatalogKey{}).(*placement.View)
-	var a txn.Answer
+	var a txn.Response
 	e := t.build(ctx)
 	defer func() {
 		t.count(e)
@@ -545,7 +545,7 @@ func (t *Transaction) ObserveClocks(ctx context.Context) {
 }
 
 // outcomeError returns why a transaction did not commit, or nil if it did.
-func (t *Transaction) outcomeError(a txn.Answer) *api.Error {
+func (t *Transaction) outcomeError(a txn.Response) *api.Error {
 	switch a.State {
 	case txn.Committed, txn.None:
 		return nil
@@ -584,8 +584,8 @@ func (t *Transaction) conflict(c *txn.Conflict) *api.Error {
 		return t.r.Describe(&api.Error{Code: c.Code, Version: c.Version}, s, c.Detail)
 	}
 	why := c.Detail
-	if c.Rival != (txn.ID{}) {
-		why = fmt.Sprintf("is held by transaction %s", c.Rival)
+	if c.Holder != (txn.ID{}) {
+		why = fmt.Sprintf("is held by transaction %s", c.Holder)
 	}
 	why = cmp.Or(why, "is needed by another transaction")
 	return &api.Error{Code: api.CodeTxnConflict, Version: c.Version, Message: fmt.Sprintf("%s: %s (run the transaction again)", s, why)}
@@ -593,13 +593,13 @@ func (t *Transaction) conflict(c *txn.Conflict) *api.Error {
 
 // txnEnd is the outcome that the client receives.
 type txnEnd struct {
-	a txn.Answer
+	a txn.Response
 	e *api.Error
 }
 
 // Run commits the transaction and returns when the outcome is known. Cleanup continues in the background. A
 // transaction in one group commits in one log entry if it fits.
-func (t *Transaction) Run(ctx context.Context) (txn.Answer, *api.Error) {
+func (t *Transaction) Run(ctx context.Context) (txn.Response, *api.Error) {
 	v := t.r.Opts.Placement.View()
 	t.sent = t.withScans(v)
 	ps := t.sent.partitions()
@@ -610,7 +610,7 @@ func (t *Transaction) Run(ctx context.Context) (txn.Answer, *api.Error) {
 	t.Groups = len(groups)
 	whole, largest := t.commandBytes(ps)
 	if largest > shardgroup.MaxCommandBytes {
-		return txn.Answer{}, api.Refuse(api.CodeFrameTooLarge, "the transaction reads and writes %d bytes in one partition, ranges included, at most %d are possible (split it)", largest, shardgroup.MaxCommandBytes)
+		return txn.Response{}, api.Refuse(api.CodeFrameTooLarge, "the transaction reads and writes %d bytes in one partition, ranges included, at most %d are possible (split it)", largest, shardgroup.MaxCommandBytes)
 	}
 	ended := make(chan txnEnd, 1)
 	var started bool
@@ -623,7 +623,7 @@ func (t *Transaction) Run(ctx context.Context) (txn.Answer, *api.Error) {
 		started = newTxnDriver(t, ps, false, ended).begin()
 	}
 	if !started {
-		return txn.Answer{}, api.Refuse(api.CodeOverloaded, "node %s has reached its limit of concurrent transactions (back off, then retry)", t.r.Opts.Self)
+		return txn.Response{}, api.Refuse(api.CodeOverloaded, "node %s has reached its limit of concurrent transactions (back off, then retry)", t.r.Opts.Self)
 	}
 	select {
 	case x := <-ended:
@@ -635,7 +635,7 @@ func (t *Transaction) Run(ctx context.Context) (txn.Answer, *api.Error) {
 	case x := <-ended:
 		return x.a, x.e
 	default:
-		return txn.Answer{}, t.undecided()
+		return txn.Response{}, t.undecided()
 	}
 }
 
@@ -660,7 +660,7 @@ func (t *Transaction) outcomeLost() *api.Error {
 }
 
 // oneGroup commits in one entry.
-func (t *Transaction) oneGroup(ctx context.Context, ps []placement.PartitionID) (txn.Answer, *api.Error) {
+func (t *Transaction) oneGroup(ctx context.Context, ps []placement.PartitionID) (txn.Response, *api.Error) {
 	x := &fsm.Txn{ID: t.ID, Partition: t.Coordinator, Commit: &fsm.Commit{}, Request: t.Request}
 	for _, p := range ps {
 		x.Commit.Parts = append(x.Commit.Parts, fsm.PartitionPart{Partition: p, Part: *t.sent[p]})
@@ -673,10 +673,10 @@ func (t *Transaction) oneGroup(ctx context.Context, ps []placement.PartitionID) 
 		s := step{x: x, born: t.Born, free: !t.LocksFirst, built: t.built}
 		t.r.steps(ctx, t.r.Opts.Placement.View(), []*step{&s}, attempt)
 		if s.err == nil {
-			s.answer, s.err = shardgroup.Inquire(ctx, t.r, t.ID, t.Coordinator, true, 0, s.answer)
+			s.answer, s.err = shardgroup.RecoverStatus(ctx, t.r, t.ID, t.Coordinator, true, 0, s.answer)
 		}
 		if s.err == nil && unknown && s.answer.State == txn.Expired {
-			return txn.Answer{}, t.outcomeLost()
+			return txn.Response{}, t.outcomeLost()
 		}
 		if s.err == nil {
 			return s.answer, nil
@@ -687,7 +687,7 @@ func (t *Transaction) oneGroup(ctx context.Context, ps []placement.PartitionID) 
 			if unknown {
 				e = api.Refuse(api.CodeOutcomeUnknown, "transaction %s: an attempt may have happened and no later one got an answer: %s (send it again under the same ID)", t.ID, e.Message)
 			}
-			return txn.Answer{}, e
+			return txn.Response{}, e
 		}
 		t.r.RefreshFor(ctx, e)
 		if v := t.r.Opts.Placement.View(); slices.ContainsFunc(ps, func(p placement.PartitionID) bool { return v.Owner(p) != v.Owner(t.Coordinator) }) {
@@ -698,16 +698,16 @@ func (t *Transaction) oneGroup(ctx context.Context, ps []placement.PartitionID) 
 
 // acrossGroups runs two-phase commit. It can continue a single-group commit after a partition has moved, because
 // each partition has stored the outcome of an earlier attempt.
-func (t *Transaction) acrossGroups(ctx context.Context, ps []placement.PartitionID, unknown bool) (txn.Answer, *api.Error) {
+func (t *Transaction) acrossGroups(ctx context.Context, ps []placement.PartitionID, unknown bool) (txn.Response, *api.Error) {
 	ended := make(chan txnEnd, 1)
 	if !newTxnDriver(t, ps, unknown, ended).begin() {
-		return txn.Answer{}, t.undecided()
+		return txn.Response{}, t.undecided()
 	}
 	select {
 	case x := <-ended:
 		return x.a, x.e
 	case <-ctx.Done():
-		return txn.Answer{}, t.undecided()
+		return txn.Response{}, t.undecided()
 	}
 }
 

@@ -50,8 +50,9 @@ func newTxnDriver(t *Transaction, ps []placement.PartitionID, unknown bool, ende
 	t.Ordered = t.Ordered && !exclusive && !t.HasScanned()
 	staged := !t.LocksFirst && !t.locked() && t.Request == nil && t.bulk == nil && len(d.others) <= maxStaged && !t.HasScanned()
 	d.c = txn.NewCoordinator(txn.Spec{
-		ID: t.ID, Home: t.Coordinator, Deadline: t.deadline, Ordered: t.Ordered, Participants: slices.Clone(d.others),
-		Parallel: exclusive || staged, Exclusive: exclusive, FirstVotes: t.HasScanned() && !exclusive && t.Request == nil,
+		ID: t.ID, CoordinatorPartition: t.Coordinator, Deadline: t.deadline, Ordered: t.Ordered,
+		Participants: slices.Clone(d.others), Parallel: exclusive || staged, Exclusive: exclusive,
+		FirstVotes: t.HasScanned() && !exclusive && t.Request == nil,
 	})
 	return d
 }
@@ -112,12 +113,14 @@ func (d *txnDriver) take(batch ...inFlight) {
 		if d.t.span != nil {
 			d.t.span.Child(x.m.Step.String(), x.sent, time.Now(), trace.Attribute{Name: "idb.partition", Value: int64(x.m.To)})
 		}
-		var back *shardgroup.StepBack
+		var back *shardgroup.YieldError
 		switch {
 		case x.s.err == nil:
-			next = append(next, d.c.Answer(x.m, x.s.answer)...)
+			next = append(next, d.c.HandleResponse(x.m, x.s.answer)...)
 		case errors.As(x.s.err, &back) && x.m.Step == txn.Prepare:
-			next = append(next, d.c.Answer(x.m, txn.Answer{Conflict: blockedBy(d.t.sent[x.m.To], back.Rival)})...)
+			next = append(next, d.c.HandleResponse(x.m, txn.Response{
+				Conflict: blockedBy(d.t.sent[x.m.To], back.Holder),
+			})...)
 		default:
 			d.attempt++
 			d.c.Lost(x.m)
@@ -220,7 +223,7 @@ func (d *txnDriver) send(out []inFlight, attempt int) {
 
 // blockedBy returns the conflict of a part with an older transaction. It names one item of the part.
 func blockedBy(part *txn.Part, older txn.ID) *txn.Conflict {
-	c := &txn.Conflict{Code: api.CodeTxnConflict, Rival: older}
+	c := &txn.Conflict{Code: api.CodeTxnConflict, Holder: older}
 	switch {
 	case len(part.Writes) > 0:
 		c.Collection, c.ID = part.Writes[0].Collection, part.Writes[0].ID
@@ -250,7 +253,8 @@ func (d *txnDriver) stepLocked(m txn.Message) *step {
 	case txn.Prepare:
 		s.free, s.built = d.t.Ordered, d.t.built
 		s.x = &fsm.Txn{ID: d.t.ID, Partition: m.To, Prepare: &fsm.Prepare{
-			Home: d.t.Coordinator, Deadline: d.t.deadline, Born: d.t.Born, Part: *d.t.sent[m.To],
+			CoordinatorPartition: d.t.Coordinator, Deadline: d.t.deadline, FirstAttempt: d.t.Born,
+			Part: *d.t.sent[m.To],
 		}}
 		if m.To == d.t.Coordinator {
 			s.x.Prepare.Participants = d.others

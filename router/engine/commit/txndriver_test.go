@@ -300,7 +300,7 @@ func TestDriverForgotten(t *testing.T) {
 		if lost != nil {
 			d.take(inFlight{m: m, s: &step{err: lost}})
 		}
-		d.take(inFlight{m: m, s: &step{answer: txn.Answer{State: txn.Expired}}})
+		d.take(inFlight{m: m, s: &step{answer: txn.Response{State: txn.Expired}}})
 		select {
 		case x := <-ended:
 			if unknown := x.e != nil && x.e.Code == api.CodeOutcomeUnknown; unknown != (lost != nil) {

@@ -202,10 +202,10 @@ func (l *txnListing) prepared() {
 		}
 		e := l.entry(api.RequestID(h.ID))
 		e.know(api.TxnPrepared, uint64(h.At))
-		e.Home, e.Deadline, e.Born = uint32(h.Home), uint64(h.Deadline), uint64(h.Born)
+		e.Home, e.Deadline, e.Born = uint32(h.CoordinatorPartition), uint64(h.Deadline), uint64(h.FirstAttempt)
 		p := api.TxnPart{Group: l.group, Partition: uint32(h.Partition), State: api.TxnPrepared, Time: uint64(h.At), Reads: uint32(h.Reads), Writes: uint32(h.Writes)}
 		if l.documents > 0 {
-			for _, d := range l.m.Held(h.Partition, h.ID, l.documents) {
+			for _, d := range l.m.LockedDocuments(h.Partition, h.ID, l.documents) {
 				x := api.TxnDocument{How: api.HoldRead, Collection: l.name(d.Collection), ID: d.ID, From: d.From, To: d.To}
 				switch {
 				case d.Write:
@@ -229,9 +229,9 @@ func (l *txnListing) committed() {
 		}
 		e := l.entry(api.RequestID(u.ID))
 		e.know(api.TxnCommitted, uint64(u.Record.At))
-		e.Home = uint32(u.Home)
+		e.Home = uint32(u.CoordinatorPartition)
 		e.recorded = uint32(len(u.Record.Participants)) + 1
-		e.add(api.TxnPart{Group: l.group, Partition: uint32(u.Home), State: api.TxnCommitted, Time: uint64(u.Record.At)})
+		e.add(api.TxnPart{Group: l.group, Partition: uint32(u.CoordinatorPartition), State: api.TxnCommitted, Time: uint64(u.Record.At)})
 		if selectsOne(l.filter) {
 			for _, p := range u.Record.Participants { // their own reports take precedence
 				e.add(api.TxnPart{Partition: uint32(p)})
@@ -242,13 +242,13 @@ func (l *txnListing) committed() {
 
 // locked adds the transactions that hold pessimistic locks.
 func (l *txnListing) locked() {
-	for _, f := range l.m.FrontLocks() {
+	for _, f := range l.m.PessimisticLocks() {
 		if !l.wants(f.ID) {
 			continue
 		}
 		e := l.entry(api.RequestID(f.ID))
 		e.know(api.TxnOpen, 0)
-		e.Born = max(e.Born, uint64(f.Born))
+		e.Born = max(e.Born, uint64(f.FirstAttempt))
 		p := api.TxnPart{Group: l.group, Partition: uint32(f.Partition), State: api.TxnOpen, Locks: 1}
 		if l.documents > 0 {
 			l.documents--
@@ -268,9 +268,9 @@ func (l *txnListing) waiting() {
 		if mine {
 			e := l.entry(api.RequestID(w.ID))
 			e.know(api.TxnOpen, 0)
-			e.Born = max(e.Born, uint64(w.Born))
-			if w.HomeKnown {
-				e.Home = uint32(w.Home)
+			e.Born = max(e.Born, uint64(w.FirstAttempt))
+			if w.CoordinatorKnown {
+				e.Home = uint32(w.CoordinatorPartition)
 			}
 		}
 		for _, f := range w.For {
@@ -363,7 +363,7 @@ func (r *Committer) ListTxns(ctx context.Context, req *api.TxnListRequest) (*api
 }
 
 // decidedState converts a decision to the protocol's state.
-func decidedState(a txn.Answer) (api.TxnState, bool) {
+func decidedState(a txn.Response) (api.TxnState, bool) {
 	switch a.State {
 	case txn.Committed:
 		return api.TxnCommitted, true
@@ -419,7 +419,7 @@ func (r *Committer) AbortTxn(ctx context.Context, req *api.TxnAbortRequest) (*ap
 }
 
 // resolveParts sends the outcome to the prepared participants and counts their acknowledgments.
-func (r *Committer) resolveParts(ctx context.Context, x *api.TxnInfo, a *txn.Answer) (n uint32) {
+func (r *Committer) resolveParts(ctx context.Context, x *api.TxnInfo, a *txn.Response) (n uint32) {
 	held := slices.DeleteFunc(slices.Clone(x.Parts), func(p api.TxnPart) bool { return p.State != api.TxnPrepared || p.Partition == x.Home })
 	done := make([]bool, len(held))
 	r.Parallel(len(held), func(i int) {

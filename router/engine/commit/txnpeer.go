@@ -24,14 +24,14 @@ type step struct {
 	free   bool            // the transaction holds nothing elsewhere, so it may wait for any other (Group.ProposeTxn)
 	later  bool            // no caller waits for it
 	built  placement.Epoch // the epoch from which its writes were derived; 0: no writes
-	answer txn.Answer
+	answer txn.Response
 	err    error // no response; the command may have arrived, unless the error rules that out
 }
 
 // route sets the command's routing epoch.
 func (s *step) route(v *placement.View) {
 	if s.x.Epoch = v.Epoch; s.built != 0 {
-		s.x.Epoch = v.Routed(s.built)
+		s.x.Epoch = v.EffectiveEpoch(s.built)
 	}
 }
 
@@ -135,7 +135,7 @@ func (r *Committer) proposeSteps(ctx context.Context, g router.Group, steps []*s
 func (s *step) start(g router.Group, done func()) bool {
 	begin := g.StartTxn
 	if s.later {
-		begin = g.StartLater
+		begin = g.ProposeDeferred
 	}
 	return begin(fsm.Command{Txn: s.x}, func(res fsm.Result, err error) {
 		s.take(res, err)
@@ -237,12 +237,12 @@ func decodeStepsBody(body []byte) (placement.GroupID, hlc.Timestamp, []*step, *a
 // appendSteps encodes the results of steps for decodeSteps.
 func (r *Committer) appendSteps(out []byte, steps []*step) []byte {
 	for _, s := range steps {
-		var back *shardgroup.StepBack
+		var back *shardgroup.YieldError
 		switch {
 		case s.err == nil:
 			out = s.answer.Append(append(out, 0))
 		case errors.As(s.err, &back):
-			out = txn.AppendID(append(out, 2), back.Rival)
+			out = txn.AppendID(append(out, 2), back.Holder)
 		default:
 			rejection := api.Append(nil, r.ToError(s.err, router.Subject{}))
 			out = append(binary.AppendUvarint(append(out, 1), uint64(len(rejection))), rejection...)
@@ -264,7 +264,7 @@ func decodeSteps(b []byte, steps []*step) error {
 			}
 			s.err = &rejection
 		case 2:
-			s.err = &shardgroup.StepBack{Rival: d.ID()}
+			s.err = &shardgroup.YieldError{Holder: d.ID()}
 		default:
 			d.Fail(fmt.Errorf("answer of kind %d", k))
 		}
@@ -273,7 +273,7 @@ func decodeSteps(b []byte, steps []*step) error {
 }
 
 // Step delivers one command for a leader that resolves transactions (shardgroup.Resolver).
-func (r *Committer) Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error) {
+func (r *Committer) Step(ctx context.Context, x *fsm.Txn) (txn.Response, error) {
 	var p router.Backoff
 	for attempt := 0; ; attempt++ {
 		s := step{x: x}
@@ -283,20 +283,20 @@ func (r *Committer) Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error) {
 		}
 		e := r.ToError(s.err, router.Subject{})
 		if !router.IsTransient(e.Code) && !e.Code.Unknown() || !p.Wait(ctx, r.Opts.AttemptTimeout) {
-			return txn.Answer{}, s.err
+			return txn.Response{}, s.err
 		}
 		r.RefreshFor(ctx, e)
 	}
 }
 
 // Decision reads a transaction's outcome from its coordinator partition (shardgroup.Resolver).
-func (r *Committer) Decision(ctx context.Context, coordinator placement.PartitionID, id txn.ID) (txn.Answer, error) {
+func (r *Committer) Decision(ctx context.Context, coordinator placement.PartitionID, id txn.ID) (txn.Response, error) {
 	v := r.Opts.Placement.View()
 	a, e := r.txnReadCall.Do(ctx, v, router.Subject{}, &txnRead{what: readDecision, group: v.Owner(coordinator), epoch: v.Epoch, coordinator: coordinator, id: id})
 	if e != nil {
-		return txn.Answer{}, e
+		return txn.Response{}, e
 	}
-	return a.Answer, nil
+	return a.Response, nil
 }
 
 // txnRead reads transaction state at one group's leader.
@@ -343,7 +343,7 @@ func (q *txnRead) Fields(c *router.Codec) {
 
 // txnReadResponse is a list for readList, and an Answer otherwise.
 type txnReadResponse struct {
-	txn.Answer
+	txn.Response
 	list *api.TxnList
 }
 
@@ -358,7 +358,7 @@ func (a *txnReadResponse) Fields(c *router.Codec) {
 		router.Body(c, a.list)
 		return
 	}
-	router.Custom(c, &a.Answer, func(dst []byte, a *txn.Answer) []byte { return a.Append(dst) }, func(r *txn.Reader) (a txn.Answer) {
+	router.Custom(c, &a.Response, func(dst []byte, a *txn.Response) []byte { return a.Append(dst) }, func(r *txn.Reader) (a txn.Response) {
 		a.Decode(r)
 		return a
 	})
@@ -368,7 +368,7 @@ func (r *Committer) txnReadLocal(ctx context.Context, g router.Group, q *txnRead
 	a = new(txnReadResponse)
 	switch q.what {
 	case readDecision:
-		a.Answer, err = g.Decision(ctx, q.coordinator, q.epoch, q.id)
+		a.Response, err = g.Decision(ctx, q.coordinator, q.epoch, q.id)
 	case readVerify:
 		a.Conflict, err = g.Verify(ctx, q.verify, q.epoch)
 	case readList:

@@ -30,7 +30,7 @@ func FuzzTxnRead(f *testing.F) {
 // whole, and garbage is refused.
 func FuzzSteps(f *testing.F) {
 	for _, s := range []step{
-		{x: &fsm.Txn{ID: peerTxn, Partition: 3, Epoch: 2, Prepare: &fsm.Prepare{Home: 1, Deadline: 5, Born: 4, Part: txn.Part{Reads: []txn.Read{{Collection: 1, ID: "a"}}}}}, born: 4, free: true},
+		{x: &fsm.Txn{ID: peerTxn, Partition: 3, Epoch: 2, Prepare: &fsm.Prepare{CoordinatorPartition: 1, Deadline: 5, FirstAttempt: 4, Part: txn.Part{Reads: []txn.Read{{Collection: 1, ID: "a"}}}}}, born: 4, free: true},
 		{x: &fsm.Txn{ID: peerTxn, Partition: 3, Epoch: 2, Resolve: &fsm.Resolve{Commit: true, At: 9}}, later: true},
 	} {
 		b, err := fsm.AppendEntry(stepsHead(7, &s, 99), []fsm.Command{{Txn: s.x}})
@@ -63,10 +63,10 @@ func FuzzSteps(f *testing.F) {
 func FuzzStepAnswers(f *testing.F) {
 	r := &Committer{Router: router.New(router.Options{})}
 	steps := []*step{
-		{answer: txn.Answer{State: txn.Prepared, At: 7}},
-		{err: &shardgroup.StepBack{Rival: peerTxn}},
+		{answer: txn.Response{State: txn.Prepared, At: 7}},
+		{err: &shardgroup.YieldError{Holder: peerTxn}},
 		{err: &api.Error{Code: api.CodeStaleEpoch, Message: "routed by an old map", Epoch: 3}},
-		{answer: txn.Answer{State: txn.Refused, Conflict: &txn.Conflict{Code: api.CodeTxnConflict, Collection: 1, ID: "a", Rival: peerTxn}}},
+		{answer: txn.Response{State: txn.VotedNo, Conflict: &txn.Conflict{Code: api.CodeTxnConflict, Collection: 1, ID: "a", Holder: peerTxn}}},
 	}
 	f.Add(r.appendSteps([]byte{router.PeerVersion}, steps), 4)
 	f.Add([]byte{router.PeerVersion}, 1)

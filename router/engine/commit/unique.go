@@ -39,9 +39,9 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 		// In the next phase of a spread, another attempt would add the entry elsewhere.
 		t.exclusive = t.exclusive || slices.ContainsFunc(d.takes, d.set.IsSpreading)
 		for _, h := range d.gives {
-			t.names[h.In] = d.coll.Name
+			t.names[h.Collection] = d.coll.Name
 			t.entries[entryName(&h)] = uniqueEntry{id: d.id()}
-			t.AddEntry(d.view, d.coll, h, txn.Op{Op: api.OpDelete, Body: h.Give(d.id())})
+			t.AddEntry(d.view, d.coll, h, txn.Op{Op: api.OpDelete, Body: h.ReleaseBody(d.id())})
 		}
 	}
 	for _, d := range docs {
@@ -50,7 +50,7 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 			if i == 0 || h.Constraint != d.takes[i-1].Constraint {
 				entry = uniqueEntry{d.id(), d.set.Text(h.Constraint, d.values), d.set.Index(h.Constraint)}
 			}
-			t.names[h.In] = d.coll.Name
+			t.names[h.Collection] = d.coll.Name
 			name := entryName(&h)
 			take := TakeOp(d.set, &h, d.id())
 			other := t.entries[name]
@@ -96,8 +96,8 @@ func rejectLargeArrays(docs []*evaluatedDoc) *api.Error {
 }
 
 // TakeOp returns the operation by which a document takes a value.
-func TakeOp(set *unique.Set, h *unique.Held, id string) txn.Op {
-	return txn.Op{Op: set.Take(h), Body: set.TakenBody(h, id)}
+func TakeOp(set *unique.Set, h *unique.Claim, id string) txn.Op {
+	return txn.Op{Op: set.AcquireOp(h), Body: set.AcquireBody(h, id)}
 }
 
 // searchRange returns the range of a search: a part of a local index, or of the entries by value.
@@ -136,15 +136,15 @@ func (t *Transaction) changedEntries(v *placement.View) *api.Error {
 	return nil
 }
 
-func entryName(h *unique.Held) string { return fmt.Sprint(uint32(h.In), "/", h.Entry) }
+func entryName(h *unique.Claim) string { return fmt.Sprint(uint32(h.Collection), "/", h.Entry) }
 
 // unlessCommitted rejects a transaction unless an earlier attempt has committed. The rejection follows from the current
 // catalog and data, which that attempt may predate or have changed. So the coordinator partition decides, and aborts an
 // undecided transaction. If a document has changed since it was read, that conflict replaces the rejection.
-func (t *Transaction) unlessCommitted(ctx context.Context, rejection *api.Error) (txn.Answer, *api.Error) {
-	a, err := t.r.Step(ctx, &fsm.Txn{ID: t.ID, Partition: t.Coordinator, Settle: &fsm.Settle{Abort: true}})
+func (t *Transaction) unlessCommitted(ctx context.Context, rejection *api.Error) (txn.Response, *api.Error) {
+	a, err := t.r.Step(ctx, &fsm.Txn{ID: t.ID, Partition: t.Coordinator, Push: &fsm.PushTxn{Abort: true}})
 	if err == nil {
-		a, err = shardgroup.Inquire(ctx, t.r, t.ID, t.Coordinator, true, 0, a)
+		a, err = shardgroup.RecoverStatus(ctx, t.r, t.ID, t.Coordinator, true, 0, a)
 	}
 	switch {
 	case err != nil:
@@ -160,16 +160,16 @@ func (t *Transaction) unlessCommitted(ctx context.Context, rejection *api.Error)
 
 // entryConflict returns the error for a conflict on an index entry.
 func (t *Transaction) entryConflict(c *txn.Conflict) *api.Error {
-	e, isWritten := t.entries[entryName(&unique.Held{In: c.Collection, Entry: c.ID})]
+	e, isWritten := t.entries[entryName(&unique.Claim{Collection: c.Collection, Entry: c.ID})]
 	s := router.Subject{Collection: t.names[c.Collection], ID: e.id}
-	if c.Code == api.CodeTxnConflict && (!isWritten || c.Rival == txn.ID{}) {
+	if c.Code == api.CodeTxnConflict && (!isWritten || c.Holder == txn.ID{}) {
 		return api.Refuse(c.Code, "%s: an index has changed where it was searched (run the transaction again)", cmp.Or(s.Collection, "a collection"))
 	}
 	value := e.text
 	value = cmp.Or(value, "an indexed value")
 	switch c.Code {
 	case api.CodeTxnConflict:
-		return api.Refuse(c.Code, "%s: %s is held by transaction %s (run the transaction again)", s, value, c.Rival)
+		return api.Refuse(c.Code, "%s: %s is held by transaction %s (run the transaction again)", s, value, c.Holder)
 	case api.CodeDuplicateValue:
 		if e.of != "" {
 			return api.Refuse(c.Code, "%s: %s is held by %s (unique index %s)", s, value, router.ShowID(c.Detail), e.of)
@@ -197,9 +197,9 @@ func KeepsUniqueValues(item *api.WriteItem, set *unique.Set) bool {
 }
 
 // ValueChanges returns the unique values that a document releases and acquires.
-func ValueChanges(set *unique.Set, id string, was, is doc.Raw) (gives, takes []unique.Held) {
+func ValueChanges(set *unique.Set, id string, was, is doc.Raw) (gives, takes []unique.Claim) {
 	old, now := set.Values(id, was), set.Values(id, is)
-	has := make(map[unique.Held]bool, len(old)+len(now))
+	has := make(map[unique.Claim]bool, len(old)+len(now))
 	for _, h := range now {
 		has[h] = true
 	}
@@ -213,7 +213,7 @@ func ValueChanges(set *unique.Set, id string, was, is doc.Raw) (gives, takes []u
 		has[h] = true
 	}
 	for _, h := range now {
-		if !has[h] && set.Takes(&h) {
+		if !has[h] && set.Acquires(&h) {
 			takes = append(takes, set.Added(h))
 		}
 	}
@@ -221,13 +221,13 @@ func ValueChanges(set *unique.Set, id string, was, is doc.Raw) (gives, takes []u
 }
 
 // AddEntry adds an operation on an index entry to its partition's part. A release must precede an acquisition.
-func (t *Transaction) AddEntry(v *placement.View, c *placement.Collection, h unique.Held, op txn.Op) {
+func (t *Transaction) AddEntry(v *placement.View, c *placement.Collection, h unique.Claim, op txn.Op) {
 	part := t.Part(unique.Partition(c.Hash(), h.Entry, v.Partitions()))
 	for i := range part.Writes {
-		if w := &part.Writes[i]; w.Collection == h.In && w.ID == h.Entry {
+		if w := &part.Writes[i]; w.Collection == h.Collection && w.ID == h.Entry {
 			w.Ops = append(w.Ops, op)
 			return
 		}
 	}
-	part.Writes = append(part.Writes, txn.Write{Collection: h.In, ID: h.Entry, Ops: []txn.Op{op}})
+	part.Writes = append(part.Writes, txn.Write{Collection: h.Collection, ID: h.Entry, Ops: []txn.Op{op}})
 }

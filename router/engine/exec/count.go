@@ -66,9 +66,9 @@ func (s *scanExecution) countOptimistic(ctx context.Context) (_ *api.CountReply,
 		if !ok {
 			return nil, false
 		}
-		view := replica.Glance(fsm.Footprint{Ranges: []fsm.Range{s.in(p)}})
+		view := replica.OptimisticRead(fsm.Footprint{Ranges: []fsm.Range{s.in(p)}})
 		docs, bytes, err := view.Count(0)
-		f.optimistic.reads = append(f.optimistic.reads, groupRead{part: p, seen: view.Seen()})
+		f.optimistic.reads = append(f.optimistic.reads, groupRead{part: p, seen: view.ReadSet()})
 		view.Close()
 		if err != nil {
 			return nil, false

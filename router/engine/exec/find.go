@@ -380,8 +380,8 @@ func (f *findExecution) recordPlan(group placement.GroupID, res *scan.Result) {
 func addFetched(u *api.IndexUse, res *scan.Result) {
 	u.How, u.Keys, u.Docs, u.Bytes = strings.TrimSuffix(u.How, plan.IndexOnly), u.Keys+res.Rows, u.Docs+res.Examined, u.Bytes+res.Bytes
 	for i := range u.Steps {
-		if s := &u.Steps[i]; s.What == plan.LookUpSome || s.What == plan.LookUpAll {
-			s.What, s.Rows = plan.LookUpAll, s.Rows+res.Examined
+		if s := &u.Steps[i]; s.What == plan.FetchUncovered || s.What == plan.FetchAll {
+			s.What, s.Rows = plan.FetchAll, s.Rows+res.Examined
 		}
 	}
 }

@@ -62,7 +62,7 @@ func (c *orders) index(fields ...string) {
 	c.CreateIndex(c.t, "orders", spec)
 	c.indexes = append(c.indexes, spec.DefaultName())
 	for _, g := range c.Groups {
-		if _, err := g.Machine.LearnIndexes(math.MaxInt, true); err != nil {
+		if _, err := g.Machine.UpdateStatistics(math.MaxInt, true); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -303,7 +303,7 @@ func testTrialIsNotValidated(t *testing.T) {
 		}
 		read := 0
 		for _, r := range set.finds[0].optimistic.reads {
-			ids, _, _ := r.seen.Dependence()
+			ids, _, _ := r.seen.Dependencies()
 			read += len(ids)
 		}
 		if read != len(page.Docs) {
@@ -331,7 +331,7 @@ func testFailedProbeIsNotValidated(t *testing.T) {
 	}
 	docs, ranges := 0, 0
 	for _, r := range set.finds[0].optimistic.reads {
-		ids, searches, _ := r.seen.Dependence()
+		ids, searches, _ := r.seen.Dependencies()
 		docs, ranges = docs+len(ids), ranges+len(searches)
 	}
 	if docs != 160 || ranges != 2 {

@@ -23,7 +23,7 @@ func (r *Executor) GetLocal(ctx context.Context, caller *auth.Principal, v *plac
 	if rules, e := auth.ReadRules(ctx, caller, v, c.Name, c); !here || rules != nil || e != nil {
 		return d, false
 	}
-	s := g.Glance(fsm.Footprint{Documents: []fsm.ReadKey{key}})
+	s := g.OptimisticRead(fsm.Footprint{Documents: []fsm.ReadKey{key}})
 	defer s.Close()
 	d, err := s.Get(key, 0)
 	d.ID, d.Body = key.ID, bytes.Clone(d.Body)

@@ -24,7 +24,7 @@ import (
 // If all reads pass, their rows were current when the find began. Otherwise the usual validation follows.
 //
 //	KindValidatedRead: version u8 = 1 | n, (scan.Request, log index uvarint, vote) …
-//	                 → version | (scan.Result, fsm.Seen) … | (term uvarint, unchanged u8) …
+//	                 → version | (scan.Result, fsm.ReadSet) … | (term uvarint, unchanged u8) …
 
 // logPosition is a log index that a leader has applied. It counts only for that leader and term, because a
 // recovery can shorten the log.
@@ -135,7 +135,7 @@ func (r *Executor) serveValidatedRead(ctx context.Context, body []byte) ([]byte,
 	d := router.ReadPeer(body)
 	out := []byte{router.PeerVersion}
 	n := d.Count(5, maxPeerGroups)
-	groups, seen := make([]router.Group, n), make([]fsm.Seen, n)
+	groups, seen := make([]router.Group, n), make([]fsm.ReadSet, n)
 	var batch shardgroup.ConfirmationBatch
 	for i := range n {
 		read, err := r.readForPeer(ctx, d.Bytes(len(d.B)))

@@ -45,7 +45,7 @@ type optimisticRead struct {
 // groupRead is what one request has read in a shard group.
 type groupRead struct {
 	part
-	seen   *fsm.Seen
+	seen   *fsm.ReadSet
 	result *scan.Result
 	local  bool // it has read this node's replica
 	valid  bool // the leader has confirmed that nothing changed
@@ -132,7 +132,7 @@ func (f *findExecution) readForCommit(ctx context.Context) (*api.FindPage, error
 		if unique.IsEntries(read.seen.Collection) {
 			continue
 		}
-		ids, searches, ok := read.seen.Dependence()
+		ids, searches, ok := read.seen.Dependencies()
 		if !ok {
 			return nil, errTooLarge
 		}
@@ -211,7 +211,7 @@ func (f *findExecution) readLocal(ctx context.Context, template *scan.Request, c
 	return nil
 }
 
-func (o *optimisticRead) add(c *shardCursor, res *scan.Result, seen *fsm.Seen) *groupRead {
+func (o *optimisticRead) add(c *shardCursor, res *scan.Result, seen *fsm.ReadSet) *groupRead {
 	c.result, o.reads = res, append(o.reads, groupRead{part: c.part, seen: seen, result: res})
 	return &o.reads[len(o.reads)-1]
 }
@@ -237,7 +237,7 @@ func (f *findExecution) readJointly(ctx context.Context, template *scan.Request,
 	q := f.request(template, cursors[0])
 	q.Optimistic, q.Joined, q.MaxExamined = true, len(cursors), q.MaxExamined*len(cursors)
 	q.Keys, q.Except, q.Skip = slices.Clone(q.Keys), slices.Clone(q.Except), f.skipWithin(template, cursors)
-	views := make([]*fsm.Glance, len(cursors))
+	views := make([]*fsm.OptimisticRead, len(cursors))
 	for i, c := range cursors {
 		one := scan.Request{Keys: c.keys}
 		one.In = f.in(c.part)
@@ -259,7 +259,7 @@ func (f *findExecution) readJointly(ctx context.Context, template *scan.Request,
 	f.r.countFind(ctx, &q, res)
 	f.optimistic.reads = slices.Grow(f.optimistic.reads, len(cursors))
 	for i, c := range cursors {
-		f.optimistic.add(c, nil, views[i].Seen())
+		f.optimistic.add(c, nil, views[i].ReadSet())
 	}
 	cursors[0].result = res
 	if !f.want.Explain {
@@ -283,19 +283,19 @@ func (f *findExecution) readJointly(ctx context.Context, template *scan.Request,
 }
 
 // track opens a replica for a read that records what it reads: the applied state, or that at a timestamp.
-func track(ctx context.Context, g router.Group, at hlc.Timestamp, of fsm.Footprint) (*fsm.Glance, error) {
+func track(ctx context.Context, g router.Group, at hlc.Timestamp, of fsm.Footprint) (*fsm.OptimisticRead, error) {
 	if at == 0 {
-		return g.Glance(of), nil
+		return g.OptimisticRead(of), nil
 	}
 	s, err := g.Snapshot(ctx, at, of)
 	if err != nil {
 		return nil, err
 	}
-	return fsm.Watch(s), nil
+	return fsm.TrackReads(s), nil
 }
 
 // readTracked runs a request on one replica, and returns what it has read.
-func readTracked(ctx context.Context, g router.Group, q *scan.Request) (*scan.Result, *fsm.Seen, error) {
+func readTracked(ctx context.Context, g router.Group, q *scan.Request) (*scan.Result, *fsm.ReadSet, error) {
 	view, err := track(ctx, g, q.At, q.Footprint())
 	if err != nil {
 		return nil, nil, err
@@ -303,7 +303,7 @@ func readTracked(ctx context.Context, g router.Group, q *scan.Request) (*scan.Re
 	defer view.Close()
 	q.Optimistic = true
 	res, err := scan.Run(ctx, q, view)
-	return res, view.Seen(), err
+	return res, view.ReadSet(), err
 }
 
 // beginValidation returns validate, or its equivalent. If a find needs one group and this node leads it, the
@@ -344,7 +344,7 @@ func (f *findExecution) validate(ctx context.Context) bool {
 	for i := range reads {
 		switch leader, node := f.r.Locate(f.view, reads[i].group, 0); {
 		case leader != nil:
-			waits[i] = leader.BeginUnchanged(reads[i].seen, &batch)
+			waits[i] = leader.BeginReadSetValidation(reads[i].seen, &batch)
 		case node == "":
 			batch.Send()
 			return false

@@ -19,8 +19,8 @@ import (
 
 // An optimistic read sends one request to each node, for all groups that it leads:
 //
-//	KindGlance:    version u8 = 1 | n, scan.Request … → version | (scan.Result, fsm.Seen) …
-//	KindUnchanged: version u8 = 1 | n, (group, fsm.Seen) … | from level 5 on, n votes → version | unchanged u8 …
+//	KindGlance:    version u8 = 1 | n, scan.Request … → version | (scan.Result, fsm.ReadSet) …
+//	KindUnchanged: version u8 = 1 | n, (group, fsm.ReadSet) … | from level 5 on, n votes → version | unchanged u8 …
 //
 // A node that does not lead one of the groups rejects the request.
 
@@ -53,7 +53,7 @@ func (o *optimisticRead) addEncoded(d *field.Reader, cursors []*shardCursor) (er
 	for _, c := range cursors {
 		res := &scan.Result{}
 		err = errors.Join(err, res.DecodePeer(d.Bytes(len(d.B))))
-		seen := fsm.ReadSeen(d)
+		seen := fsm.DecodeReadSet(d)
 		o.add(c, res, &seen)
 	}
 	return err
@@ -81,7 +81,7 @@ type peerRead struct {
 	group  placement.GroupID
 	leader router.Group
 	result *scan.Result
-	seen   *fsm.Seen
+	seen   *fsm.ReadSet
 }
 
 func (p *peerRead) append(dst []byte) []byte {
@@ -99,7 +99,7 @@ func (r *Executor) readForPeer(ctx context.Context, request []byte) (peerRead, e
 		return peerRead{}, e
 	}
 	res, seen, err := readTracked(query.WithResolver(ctx, r.Plugins), g, &q)
-	if errors.Is(err, fsm.ErrGlance) {
+	if errors.Is(err, fsm.ErrReadTooLarge) {
 		return peerRead{}, api.Refuse(api.CodeQueryTooLarge, "%v", err)
 	}
 	if err != nil {
@@ -135,11 +135,11 @@ func (f *findExecution) validateRemote(ctx context.Context, by map[placement.Nod
 func (r *Executor) serveUnchanged(ctx context.Context, body []byte) ([]byte, error) {
 	d := router.ReadPeer(body)
 	n := d.Count(5, maxPeerGroups)
-	groups, seen := make([]router.Group, n), make([]fsm.Seen, n)
+	groups, seen := make([]router.Group, n), make([]fsm.ReadSet, n)
 	ids := make([]placement.GroupID, n)
 	for i := range groups {
 		ids[i] = placement.GroupID(d.Uvarint32())
-		if seen[i] = fsm.ReadSeen(&d.Reader); d.Err() != nil {
+		if seen[i] = fsm.DecodeReadSet(&d.Reader); d.Err() != nil {
 			break
 		}
 		var e *api.Error
@@ -164,10 +164,10 @@ func (r *Executor) serveUnchanged(ctx context.Context, body []byte) ([]byte, err
 }
 
 // validateForPeer returns a byte for each read, which is 1 if its rows are unchanged.
-func (r *Executor) validateForPeer(ctx context.Context, groups []router.Group, seen []fsm.Seen, batch *shardgroup.ConfirmationBatch) ([]byte, error) {
+func (r *Executor) validateForPeer(ctx context.Context, groups []router.Group, seen []fsm.ReadSet, batch *shardgroup.ConfirmationBatch) ([]byte, error) {
 	waits := make([]func(context.Context) (bool, error), len(groups))
 	for i, g := range groups {
-		waits[i] = g.BeginUnchanged(&seen[i], batch)
+		waits[i] = g.BeginReadSetValidation(&seen[i], batch)
 	}
 	batch.Send()
 	out := make([]byte, 0, len(groups))

@@ -64,7 +64,7 @@ func (r *Executor) serveReplicaResolved(ctx context.Context, g router.Group, q *
 
 // findAtReplica runs a find at a replica that has everything up to its timestamp.
 func (r *Executor) findAtReplica(ctx context.Context, g router.Group, q *findRequest) (*scan.Result, error) {
-	s, ok := g.SnapshotHere(q.At, q.Footprint())
+	s, ok := g.LocalSnapshot(q.At, q.Footprint())
 	if !ok {
 		return nil, router.NotLeaderHere(q.Group, "", router.Subject{})
 	}

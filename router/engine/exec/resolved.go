@@ -88,5 +88,5 @@ func (r *Executor) localSnapshot(q *scan.Span, of fsm.Footprint) (fsm.Snapshot, 
 	if !ok {
 		return nil, false
 	}
-	return g.SnapshotHere(q.At, of)
+	return g.LocalSnapshot(q.At, of)
 }

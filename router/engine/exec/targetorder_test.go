@@ -216,7 +216,7 @@ func makeLocal(t *testing.T, c *FakeCluster) {
 	Until(t, "the entries are removed", func() bool {
 		c.ReconcileIndexes(t)
 		coll, _ := c.Places.View().Collection("items")
-		return !coll.Indexes[0].Holds()
+		return !coll.Indexes[0].HasValueEntries()
 	})
 }
 

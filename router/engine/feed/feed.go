@@ -176,7 +176,7 @@ func (s feedScope) Follow(v *placement.View, from hlc.Timestamp) followedSet {
 		c, _ := v.CollectionByID(s.ID)
 		return followedSet{Names: map[placement.CollectionID]string{s.ID: c.Name}, Whole: true}
 	}
-	f := followedSet{Names: map[placement.CollectionID]string{}, Whole: v.Journal.Reaches(uint64(from))}
+	f := followedSet{Names: map[placement.CollectionID]string{}, Whole: v.Journal.Covers(uint64(from))}
 	later := api.ChangesAfter(v.Journal.Changes, uint64(from))
 	for i := range later {
 		c := &later[i]

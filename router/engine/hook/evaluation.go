@@ -47,10 +47,10 @@ type Evaluation struct {
 
 // Result is the outcome of an Evaluation. At most one of Refused and Rejection is set.
 type Result struct {
-	Body      []byte       // nil: the document no longer exists
-	Refused   *fsm.Refused // by a condition or an operator
-	Rejection *api.Error   // by the access policy or a hook
-	Rewritten bool         // a hook has changed the body
+	Body      []byte             // nil: the document no longer exists
+	Refused   *fsm.RejectedWrite // by a condition or an operator
+	Rejection *api.Error         // by the access policy or a hook
+	Rewritten bool               // a hook has changed the body
 }
 
 // Run evaluates the write. An error fails only this attempt.

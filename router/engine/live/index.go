@@ -46,10 +46,10 @@ func newIndex() *index {
 
 func (x *index) add(ev *evaluation) {
 	x.all[ev] = struct{}{}
-	ask, _ := ev.q.filter.AskCollated()
+	ask, _ := ev.q.filter.CollatedPredicate()
 	ev.terms = x.termsOf(&ask, ev.q.opts, ev.q.rules)
 	if rules := ev.q.rules; rules != nil && rules.Read != nil {
-		ask, _ = rules.Read.AskCollated()
+		ask, _ = rules.Read.CollatedPredicate()
 		ev.terms = x.lessCrowded(x.termsOf(&ask, rules.Read.Options(), nil), ev.terms)
 	}
 	if ev.terms == nil {
@@ -87,9 +87,9 @@ func (x *index) remove(ev *evaluation) {
 
 // termsOf returns nil if a document can satisfy the condition without any equality. The index looks at
 // stored documents, so it cannot use a field that the rules conceal from the condition.
-func (x *index) termsOf(ask *query.Ask, opts query.Options, rules *access.Rules) (terms []term) {
+func (x *index) termsOf(ask *query.Predicate, opts query.Options, rules *access.Rules) (terms []term) {
 	switch ask.Kind {
-	case query.AskEqual, query.AskIn:
+	case query.PredEqual, query.PredIn:
 		if strings.HasPrefix(ask.Path, "$") || rules.Conceals(ask.Path) || slices.ContainsFunc(ask.In, isUnindexed) {
 			return nil
 		}
@@ -101,7 +101,7 @@ func (x *index) termsOf(ask *query.Ask, opts query.Options, rules *access.Rules)
 		for _, v := range ask.In { // they are already collation keys
 			terms = append(terms, term{at, values, string(doc.AppendOrderedKey(nil, v))})
 		}
-	case query.AskAny:
+	case query.PredOr:
 		for i := range ask.Of {
 			some := x.termsOf(&ask.Of[i], opts, rules)
 			if some == nil {
@@ -109,7 +109,7 @@ func (x *index) termsOf(ask *query.Ask, opts query.Options, rules *access.Rules)
 			}
 			terms = append(terms, some...)
 		}
-	case query.AskAll:
+	case query.PredAnd:
 		// Of {status: "open", owner: …}, the condition that few other queries share is the selective one.
 		for i := range ask.Of {
 			terms = x.lessCrowded(terms, x.termsOf(&ask.Of[i], opts, rules))

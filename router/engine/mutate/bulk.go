@@ -26,7 +26,7 @@ type bulkTransaction struct {
 	t        *commit.Transaction // nil: it has no write yet
 	items    []int
 	requests map[string]api.RequestID // by document
-	entries  map[unique.Held]bool
+	entries  map[unique.Claim]bool
 	bytes    int
 }
 
@@ -69,13 +69,13 @@ func (x *bulkTransaction) add(ctx context.Context, w *evaluatedWrite) bool {
 	}
 	gives, takes := commit.ValueChanges(w.set, w.key.ID, old.Body, body)
 	changed := slices.Concat(gives, takes)
-	if len(changed) > bulkEntries || slices.ContainsFunc(changed, func(h unique.Held) bool { return x.entries[h] }) {
+	if len(changed) > bulkEntries || slices.ContainsFunc(changed, func(h unique.Claim) bool { return x.entries[h] }) {
 		return false
 	}
 	if x.t == nil {
 		x.t = w.transaction()
 		x.t.Request = nil
-		x.requests, x.entries = map[string]api.RequestID{}, map[unique.Held]bool{}
+		x.requests, x.entries = map[string]api.RequestID{}, map[unique.Claim]bool{}
 	}
 	w.addDocument(x.t, hlc.Timestamp(old.UpdatedAt), body)
 	w.addEntries(x.t, gives, takes)

@@ -152,7 +152,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 		t.LocksFirst = true
 		defer w.g.Unlock(t.ID)
 		err := w.g.Lock(ctx, t.ID, t.Born, w.key, t.Timeout, true)
-		if _, ok := errors.AsType[*shardgroup.StepBack](err); ok {
+		if _, ok := errors.AsType[*shardgroup.YieldError](err); ok {
 			return o, true
 		}
 		if err != nil {
@@ -173,17 +173,17 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	}
 
 	op := w.addDocument(t, base, body)
-	var gives, takes []unique.Held
+	var gives, takes []unique.Claim
 	if w.set != nil {
 		if rejection := w.set.Check(w.key.ID, body, w.b.view.Level); rejection != "" {
-			return w.reject(ctx, t, &still, &fsm.Refused{Code: api.CodeTooManyItems, Detail: rejection})
+			return w.reject(ctx, t, &still, &fsm.RejectedWrite{Code: api.CodeTooManyItems, Detail: rejection})
 		}
 		gives, takes = commit.ValueChanges(w.set, w.key.ID, old.Body, body)
 	}
 	if mutant.On(mutant.UniqueGivenEarly) && len(gives) > 0 {
 		early := w.transaction()
 		for _, h := range gives {
-			early.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: api.OpDelete, Body: h.Give(w.key.ID)})
+			early.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: api.OpDelete, Body: h.ReleaseBody(w.key.ID)})
 			early.Coordinator = unique.Partition(w.b.coll.Hash(), h.Entry, w.b.view.Partitions())
 		}
 		early.Request = nil
@@ -226,11 +226,13 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	case api.CodeStaleEpoch: // the descriptor has changed: the write starts again with the new one
 		return fail(&api.Error{Code: c.Code, Message: c.Detail})
 	case api.CodeDuplicateValue:
-		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Detail: w.duplicate(c, takes, w.rules.Redact(body))})
+		return w.reject(ctx, t, &still, &fsm.RejectedWrite{
+			Code: c.Code, Detail: w.duplicate(c, takes, w.rules.Redact(body)),
+		})
 	case api.CodeCollectionNotFound, api.CodeInternal:
 		return fail(w.b.r.Describe(&api.Error{Code: c.Code}, w.b.subject(w.i), c.Detail))
 	default:
-		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Version: c.Version, Detail: c.Detail})
+		return w.reject(ctx, t, &still, &fsm.RejectedWrite{Code: c.Code, Version: c.Version, Detail: c.Detail})
 	}
 }
 
@@ -251,10 +253,10 @@ func (w *evaluatedWrite) addDocument(t *commit.Transaction, base hlc.Timestamp, 
 }
 
 // addEntries makes a transaction change the document's entries by value.
-func (w *evaluatedWrite) addEntries(t *commit.Transaction, gives, takes []unique.Held) {
+func (w *evaluatedWrite) addEntries(t *commit.Transaction, gives, takes []unique.Claim) {
 	for _, h := range gives {
 		if !mutant.On(mutant.UniqueKept) {
-			t.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: api.OpDelete, Body: h.Give(w.key.ID)})
+			t.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: api.OpDelete, Body: h.ReleaseBody(w.key.ID)})
 		}
 	}
 	for _, h := range takes {
@@ -304,7 +306,7 @@ func (w *evaluatedWrite) propose(ctx context.Context, op *txn.Op, base hlc.Times
 func (w *evaluatedWrite) violated(ctx context.Context, t *commit.Transaction, still *txn.Part, err error) (o shardgroup.Outcome, again bool) {
 	if v, ok := errors.AsType[*commit.Violation](err); ok {
 		w.rejection = api.Refuse(v.Code, "%s", v.Detail)
-		return w.reject(ctx, t, still, &fsm.Refused{Code: v.Code, Detail: v.Detail})
+		return w.reject(ctx, t, still, &fsm.RejectedWrite{Code: v.Code, Detail: v.Detail})
 	}
 	e, ok := errors.AsType[*api.Error](err)
 	return shardgroup.Outcome{Err: err}, ok && e.Code == api.CodeTxnConflict
@@ -324,10 +326,10 @@ func (w *evaluatedWrite) transaction() *commit.Transaction {
 //
 // An optimistic read saves the leadership confirmation, because the commit validates the version. It has no
 // since, without which the rejection of a missing document cannot be validated.
-func (w *evaluatedWrite) read(ctx context.Context, optimistic bool) (old api.Document, since hlc.Timestamp, body []byte, rejection *fsm.Refused, err error) {
+func (w *evaluatedWrite) read(ctx context.Context, optimistic bool) (old api.Document, since hlc.Timestamp, body []byte, rejection *fsm.RejectedWrite, err error) {
 	var s fsm.Snapshot
 	if of := (fsm.Footprint{Documents: []fsm.ReadKey{w.key}}); optimistic {
-		s = w.g.Glance(of)
+		s = w.g.OptimisticRead(of)
 	} else if s, err = w.g.Snapshot(ctx, 0, of); err != nil {
 		return old, 0, nil, nil, err
 	} else {
@@ -353,7 +355,7 @@ func (w *evaluatedWrite) read(ctx context.Context, optimistic bool) (old api.Doc
 }
 
 // load reads the document. It turns a restore into a put of the restored version.
-func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Document, rejection *fsm.Refused, err error) {
+func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Document, rejection *fsm.RejectedWrite, err error) {
 	var missing *fsm.Error
 	old, err = s.Get(w.key, 0)
 	if errors.As(err, &missing) && missing.Code == api.CodeNotFound {
@@ -371,12 +373,14 @@ func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Docu
 	if errors.As(err, &missing) {
 		switch missing.Code {
 		case api.CodeNotFound, api.CodeVersionNotFound, api.CodeHistoryExpired:
-			rejection, err = &fsm.Refused{Code: missing.Code, Version: missing.Version, Detail: missing.Detail}, nil
+			rejection, err = &fsm.RejectedWrite{
+				Code: missing.Code, Version: missing.Version, Detail: missing.Detail,
+			}, nil
 		}
 	}
 	if err == nil && w.rules != nil && (rejection != nil || !w.rules.CanRead(&restored)) {
 		// A version that is hidden, gone or unknown gets one error, which depends only on what is visible.
-		if rejection = (&fsm.Refused{Code: api.CodeVersionNotFound}); visible.Body == nil {
+		if rejection = (&fsm.RejectedWrite{Code: api.CodeVersionNotFound}); visible.Body == nil {
 			rejection.Code = api.CodeNotFound
 		}
 	}
@@ -391,13 +395,13 @@ func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Docu
 }
 
 // loadDeleted reads the version that a delete has removed, whose protected fields an undelete keeps.
-func (w *evaluatedWrite) loadDeleted(s fsm.Snapshot) (*fsm.Refused, error) {
+func (w *evaluatedWrite) loadDeleted(s fsm.Snapshot) (*fsm.RejectedWrite, error) {
 	last, err := s.Get(w.key, math.MaxUint64)
 	if future, ok := errors.AsType[*fsm.Error](err); ok && future.Version > 1 { // that of the tombstone
 		last, err = s.Get(w.key, future.Version-1)
 	}
 	if _, missing := errors.AsType[*fsm.Error](err); missing || err == nil && !w.rules.CanRead(&last) {
-		return &fsm.Refused{Code: api.CodeNotFound}, nil
+		return &fsm.RejectedWrite{Code: api.CodeNotFound}, nil
 	}
 	last.ID, last.Body = w.key.ID, bytes.Clone(last.Body)
 	w.deleted = &last
@@ -405,7 +409,7 @@ func (w *evaluatedWrite) loadDeleted(s fsm.Snapshot) (*fsm.Refused, error) {
 }
 
 // evaluate computes the next body, and runs the access policy and the hooks.
-func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old *api.Document) ([]byte, *fsm.Refused, error) {
+func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old *api.Document) ([]byte, *fsm.RejectedWrite, error) {
 	b := w.b
 	evaluation := hook.Evaluation{
 		Writer: b.writer(item), Collection: b.coll, Rules: w.rules, Hooks: w.hooks,
@@ -418,7 +422,7 @@ func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old 
 	}
 	w.rejection = next.Rejection
 	if w.rejection != nil {
-		return nil, &fsm.Refused{Code: w.rejection.Code, Detail: w.rejection.Message}, nil
+		return nil, &fsm.RejectedWrite{Code: w.rejection.Code, Detail: w.rejection.Message}, nil
 	}
 	w.paths = item.Paths
 	if item.Op == api.OpUpdate || item.Op == api.OpUpsert {
@@ -442,16 +446,16 @@ func (w *evaluatedWrite) unchanged(at, since hlc.Timestamp) txn.Part {
 // reject records a rejection under the request ID, if the document is unchanged. The reason and the
 // document's version were then both true at one instant. The rejection takes over the attempt's lock, for
 // which it would wait otherwise.
-func (w *evaluatedWrite) reject(ctx context.Context, of *commit.Transaction, still *txn.Part, rejection *fsm.Refused) (shardgroup.Outcome, bool) {
+func (w *evaluatedWrite) reject(ctx context.Context, of *commit.Transaction, still *txn.Part, rejection *fsm.RejectedWrite) (shardgroup.Outcome, bool) {
 	if e := of.CheckLookups(ctx); e != nil {
 		return shardgroup.Outcome{Err: e}, e.Code == api.CodeTxnConflict
 	}
 	t := w.transaction()
 	if t.LocksFirst = of.LocksFirst; t.LocksFirst {
-		w.g.PassLocks(of.ID, t.ID)
+		w.g.TransferLocks(of.ID, t.ID)
 		defer w.g.Unlock(t.ID)
 	}
-	t.Request.Refused = &fsm.Refused{Code: rejection.Code, Version: rejection.Version, Detail: fsm.KeptDetail(rejection.Detail)}
+	t.Request.Rejected = &fsm.RejectedWrite{Code: rejection.Code, Version: rejection.Version, Detail: fsm.TruncateDetail(rejection.Detail)}
 	*t.Part(t.Coordinator) = *still
 	a, e := t.Run(ctx)
 	if e != nil && e.Code == api.CodeTxnConflict { // it yielded to an older transaction
@@ -464,10 +468,10 @@ func (w *evaluatedWrite) reject(ctx context.Context, of *commit.Transaction, sti
 }
 
 // result returns the recorded result of the request, from this attempt or an earlier one.
-func (w *evaluatedWrite) result(a *txn.Answer) (o shardgroup.Outcome, again bool) {
+func (w *evaluatedWrite) result(a *txn.Response) (o shardgroup.Outcome, again bool) {
 	switch {
 	case a.Write != nil:
-		o.Result, o.Err = fsm.RequestAnswer(a)
+		o.Result, o.Err = fsm.RequestResult(a)
 		if res := &o.Result.Wire; res.Error == nil && w.item.ReturnDoc && res.Doc == nil && (w.item.Op == api.OpPut || w.item.Op == api.OpInsert) {
 			res.Doc = w.item.Body
 		}
@@ -480,9 +484,9 @@ func (w *evaluatedWrite) result(a *txn.Answer) (o shardgroup.Outcome, again bool
 }
 
 // duplicate describes why an entry could not be taken.
-func (w *evaluatedWrite) duplicate(c *txn.Conflict, takes []unique.Held, body []byte) string {
+func (w *evaluatedWrite) duplicate(c *txn.Conflict, takes []unique.Claim, body []byte) string {
 	for _, h := range takes {
-		if h.Entry == c.ID && h.In == c.Collection {
+		if h.Entry == c.ID && h.Collection == c.Collection {
 			return heldBy(w.set, h.Constraint, body, c.Detail)
 		}
 	}

@@ -52,7 +52,7 @@ func TestRefusalOfWhatCameAndWent(t *testing.T) {
 				}
 			}
 			still := w.unchanged(hlc.Timestamp(seen.UpdatedAt), since)
-			o, again := w.reject(t.Context(), w.transaction(), &still, &fsm.Refused{Code: api.CodeDuplicateValue, Detail: "why"})
+			o, again := w.reject(t.Context(), w.transaction(), &still, &fsm.RejectedWrite{Code: api.CodeDuplicateValue, Detail: "why"})
 			if again != tc.again || o.Err != nil {
 				t.Fatalf("begins again: %v, %+v", again, o)
 			}

@@ -296,7 +296,7 @@ func (g *lockingGroup) Lock(_ context.Context, id txn.ID, _ hlc.Timestamp, _ fsm
 	return nil
 }
 
-func (g *lockingGroup) PassLocks(from, to txn.ID) {
+func (g *lockingGroup) TransferLocks(from, to txn.ID) {
 	if g.holder == from {
 		g.holder = to
 	}
@@ -305,7 +305,7 @@ func (g *lockingGroup) PassLocks(from, to txn.ID) {
 func (g *lockingGroup) ProposeTxn(ctx context.Context, c fsm.Command, born hlc.Timestamp, free bool) (fsm.Result, error) {
 	if g.holder != c.Txn.ID {
 		g.blocked++
-		return fsm.Result{}, &shardgroup.StepBack{Rival: g.holder}
+		return fsm.Result{}, &shardgroup.YieldError{Holder: g.holder}
 	}
 	return g.Group.ProposeTxn(ctx, c, born, free)
 }

@@ -447,7 +447,7 @@ func (b *batch) finishUnder(rules *access.Rules, i int, o shardgroup.Outcome) {
 	res := o.Result.Wire
 	if res.Error != nil {
 		if res.Error.Code == api.CodeLocked {
-			o.Result.Detail = "is held by transaction " + o.Result.Rival.String() + " (wait, then retry)"
+			o.Result.Detail = "is held by transaction " + o.Result.Holder.String() + " (wait, then retry)"
 		}
 		res.Error = b.r.DescribeWrite(res.Error, b.req.Collection, it, o.Result.Detail)
 	} else {

@@ -42,7 +42,7 @@ func PatternsOf(req *api.FindRequest, q *scan.Query, withTimes bool) []Pattern {
 		return nil
 	}
 	filter := q.Planned()
-	ask, _ := filter.AskCollated()
+	ask, _ := filter.CollatedPredicate()
 	if !withTimes {
 		dropTimes(&ask)
 	}
@@ -71,9 +71,9 @@ func PatternsOf(req *api.FindRequest, q *scan.Query, withTimes bool) []Pattern {
 	return []Pattern{p}
 }
 
-func dropTimes(a *query.Ask) {
+func dropTimes(a *query.Predicate) {
 	if index.IsTime(a.Path) {
-		*a = query.Ask{}
+		*a = query.Predicate{}
 	}
 	for i := range a.Of {
 		dropTimes(&a.Of[i])
@@ -81,7 +81,7 @@ func dropTimes(a *query.Ask) {
 }
 
 // patternsOfBranches returns nil unless every branch can use an index, because a union needs them all.
-func patternsOfBranches(branches []query.Ask, collation []byte) (all []Pattern) {
+func patternsOfBranches(branches []query.Predicate, collation []byte) (all []Pattern) {
 	for i := range branches {
 		p := Pattern{Collation: collation}
 		if p.add(&branches[i]); !p.narrows() {
@@ -95,17 +95,17 @@ func patternsOfBranches(branches []query.Ask, collation []byte) (all []Pattern) 
 func (p *Pattern) narrows() bool { return len(p.Equal)+len(p.In)+len(p.Range)+len(p.Exists) > 0 }
 
 // add notes the comparisons that must all hold, and returns the branches of an $or among them.
-func (p *Pattern) add(a *query.Ask) (branches []query.Ask) {
+func (p *Pattern) add(a *query.Predicate) (branches []query.Predicate) {
 	switch a.Kind {
-	case query.AskAll:
+	case query.PredAnd:
 		for i := range a.Of {
 			if of := p.add(&a.Of[i]); of != nil {
 				branches = of
 			}
 		}
-	case query.AskAny:
+	case query.PredOr:
 		return a.Of
-	case query.AskEqual:
+	case query.PredEqual:
 		p.Equal = withPath(p.Equal, a.Path)
 		if i := slices.Index(p.Equal, a.Path); i >= 0 && a.In[0].Kind() == doc.KindBool && a.Element == nil {
 			if p.Flags == nil {
@@ -113,11 +113,11 @@ func (p *Pattern) add(a *query.Ask) (branches []query.Ask) {
 			}
 			p.Flags[p.Equal[i]], _ = a.In[0].Bool()
 		}
-	case query.AskIn:
+	case query.PredIn:
 		p.In = withPath(p.In, a.Path)
-	case query.AskLess, query.AskLessOrEqual, query.AskGreater, query.AskGreaterOrEqual, query.AskPrefix:
+	case query.PredLess, query.PredLessOrEqual, query.PredGreater, query.PredGreaterOrEqual, query.PredPrefix:
 		p.Range = withPath(p.Range, a.Path)
-	case query.AskExists:
+	case query.PredExists:
 		p.Exists = withPath(p.Exists, a.Path)
 	}
 	return branches

@@ -66,7 +66,7 @@ func (f *standby) keepAside(ctx context.Context, since uint64) (bool, error) {
 }
 
 func (k *keeper) keepChanges(ctx context.Context, v *placement.View, since, now uint64) error {
-	if !v.Journal.Reaches(since) {
+	if !v.Journal.Covers(since) {
 		return api.Refuse(api.CodeHistoryExpired, "the catalog has changed too often")
 	}
 	names := map[placement.CollectionID]string{}

@@ -31,7 +31,7 @@ func (s *Service) catalogAt(v *placement.View, at uint64, users bool) (*catalogP
 		return p, nil
 	}
 	changes, revisions := api.ChangesAfter(v.Journal.Changes, at), v.Revisions(at, false)
-	if !v.Journal.Reaches(at) || revisions.From > at {
+	if !v.Journal.Covers(at) || revisions.From > at {
 		return nil, api.Refuse(api.CodeHistoryExpired, "the changes of the catalog that the standby lacks have expired")
 	}
 	p := &catalogPeriod{version: v.Catalog, users: users, from: at, to: nextChange(changes, revisions), names: map[uint32]string{}}

@@ -56,7 +56,7 @@ func (t *trial) noteValues(d *api.Document) (n int) {
 		return 0
 	}
 	for _, held := range t.unique.Values(d.ID, d.Body) {
-		if t.unique.Take(&held) != api.OpInsert { // of a global index
+		if t.unique.AcquireOp(&held) != api.OpInsert { // of a global index
 			continue
 		}
 		what := indexWhat(t.unique.Index(held.Constraint))

@@ -94,7 +94,7 @@ func TestPlanCacheCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cache.Choose(0xAB, plan.Question{Filter: all, Collection: uint32(c.ID)}, nil)
+	cache.Choose(0xAB, plan.Query{Filter: all, Collection: uint32(c.ID)}, nil)
 	const stats = `{"aggregate":"c","pipeline":[{"$planCacheStats":{}}],"cursor":{}}`
 	k.steps(
 		step{`{"planCacheClear":"other"}`, succeeds},

@@ -304,15 +304,15 @@ func (e *explanation) branch(u *api.IndexUse, node func(name string, rows, micro
 		case s.Index != "":
 			scans = append(scans, node("IXSCAN", s.Rows, 0, doc.E{Name: "keyPattern", Value: e.keys[s.Index]}, doc.E{Name: "indexName", Value: s.Index},
 				doc.E{Name: "direction", Value: "forward"}, doc.E{Name: "range", Value: s.What}, doc.E{Name: "keysExamined", Value: s.Rows}))
-		case s.What == plan.LookUpIDs:
+		case s.What == plan.FetchByID:
 			name = "IDHACK"
-		case s.What == plan.LookAtAll:
+		case s.What == plan.CollectionScan:
 			name = "COLLSCAN"
-		case s.What == plan.LookUpSome:
+		case s.What == plan.FetchUncovered:
 			name = "PROJECTION_COVERED"
 		case s.What == plan.CountEntries:
 			name = "COUNT_SCAN"
-		case s.What == plan.FoundByEach:
+		case s.What == plan.Intersection:
 			several = "AND_SORTED"
 		}
 	}

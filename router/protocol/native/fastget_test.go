@@ -175,7 +175,7 @@ type failing struct {
 	visited *atomic.Bool
 }
 
-func (g failing) Join(read any, answer shardgroup.Joined) bool {
+func (g failing) Join(read any, answer shardgroup.JoinCallback) bool {
 	switch {
 	case errors.Is(g.refusal, errJoinPanics):
 		panic(g.refusal)

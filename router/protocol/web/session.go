@@ -153,7 +153,7 @@ func (g *Gate) beginSession(w http.ResponseWriter, r *http.Request, v *placement
 	until := time.Now().Add(sessionTime)
 	one := session{User: who.User, ID: rand.Text(), Claims: who.Claims.Values, Activation: who.Activation}
 	if who.Claims.Until != 0 {
-		one.Groups = v.GroupsThatCount(who.User, who.Claims.Groups) // a cookie has room for few
+		one.Groups = v.GroupsWithRoles(who.User, who.Claims.Groups) // a cookie has room for few
 		until = time.Unix(min(until.Unix(), int64(who.Claims.Until)), 0)
 	} else {
 		one.Key = keyHash(who.Key)

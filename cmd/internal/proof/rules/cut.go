@@ -30,8 +30,8 @@ func (g *txnGroup) letGo() {
 }
 
 // fence is shardgroup's Fence.
-func (g *txnGroup) fence(done func(txn.Fenced)) {
-	h := txn.Fenced{Term: g.term}
+func (g *txnGroup) fence(done func(txn.FenceResponse)) {
+	h := txn.FenceResponse{Term: g.term}
 	answer := func(err error) {
 		if err != nil {
 			return
@@ -39,7 +39,7 @@ func (g *txnGroup) fence(done func(txn.Fenced)) {
 		holders, clock := g.m.Undecided([]placement.CollectionID{1})
 		h.Clock = clock
 		for _, o := range holders {
-			h.Undecided = append(h.Undecided, txn.Open{ID: o.ID, Home: o.Home})
+			h.Undecided = append(h.Undecided, txn.UnresolvedTxn{ID: o.ID, CoordinatorPartition: o.CoordinatorPartition})
 		}
 		if g.run.mistake == cutUnlisted {
 			h.Undecided = nil
@@ -57,19 +57,19 @@ func (g *txnGroup) fence(done func(txn.Fenced)) {
 	g.schedule()
 }
 
-// redeem is shardgroup's Redeem.
-func (g *txnGroup) redeem(m txn.CutMessage, done func(ok bool)) {
-	c := fsm.Command{Promise: &fsm.Promise{To: m.At, Epoch: 1}}
-	_, c.Promise.Partitions = g.m.Owned()
+// redeem is shardgroup's CloseAndRelease.
+func (g *txnGroup) redeem(m txn.SnapshotMessage, done func(ok bool)) {
+	c := fsm.Command{CloseTimestamp: &fsm.CloseTimestamp{To: m.At, Epoch: 1}}
+	_, c.CloseTimestamp.Partitions = g.m.Owned()
 	ended := func(r fsm.Result, err error) {
 		if err == nil {
 			done(r.Wire.Error == nil)
 		}
 	}
 	p := &leader.Proposal{Command: c, Size: c.EncodedLen(), Since: g.run.wall, Done: ended}
-	ok := g.sched.Redeem(m.Term, m.Token, g.run.wall, p)
+	ok := g.sched.CloseAndRelease(m.Term, m.Token, g.run.wall, p)
 	if !ok && (g.run.mistake == cutUnbroken || g.run.mistake == cutUnfenced) {
-		if _, ok = g.sched.Promise(m.At, nil, func(error) {}); ok {
+		if _, ok = g.sched.CloseTimestamp(m.At, nil, func(error) {}); ok {
 			g.sched.Add([]*leader.Proposal{p}, true)
 		}
 	}
@@ -84,45 +84,47 @@ func (g *txnGroup) redeem(m txn.CutMessage, done func(ok bool)) {
 // cutDriver carries the messages of one cut.
 type cutDriver struct {
 	s     *txnRun
-	c     *txn.Cut
+	c     *txn.SnapshotProtocol
 	asked map[txn.ID]bool
 	done  func()
 	ended bool
 }
 
-func (d *cutDriver) send(ms []txn.CutMessage) {
+func (d *cutDriver) send(ms []txn.SnapshotMessage) {
 	s := d.s
 	for _, m := range ms {
 		switch m.Step {
-		case txn.CutFence:
+		case txn.FenceWrites:
 			g := s.groups[m.Group]
-			ask(s, g, m, func(answer func(txn.Fenced)) { g.fence(answer) }, func(h txn.Fenced) { d.send(d.c.Fenced(m, h)) })
-		case txn.CutAsk:
+			ask(s, g, m, func(answer func(txn.FenceResponse)) { g.fence(answer) }, func(h txn.FenceResponse) { d.send(d.c.HandleFence(m, h)) })
+		case txn.QueryStatus:
 			again := d.asked[m.ID]
 			d.asked[m.ID] = true
 			if again && s.mistake == cutAskedOnce {
-				d.send(d.c.Asked(m, txn.Answer{}))
+				d.send(d.c.HandleStatus(m, txn.Response{}))
 				continue
 			}
 			raise := m.At
 			if s.mistake == cutRaisesNothing {
 				raise = 0
 			}
-			home := s.of(m.Home)
-			ask(s, home, m, func(answer func(txn.Answer)) {
-				home.propose(fsm.Command{Txn: &fsm.Txn{ID: m.ID, Partition: m.Home, Epoch: 1, Settle: &fsm.Settle{Raise: raise}}},
+			home := s.of(m.CoordinatorPartition)
+			ask(s, home, m, func(answer func(txn.Response)) {
+				home.propose(fsm.Command{Txn: &fsm.Txn{ID: m.ID, Partition: m.CoordinatorPartition, Epoch: 1, Push: &fsm.PushTxn{Raise: raise}}},
 					func(r fsm.Result) { answer(*r.Txn) })
-			}, func(a txn.Answer) {
-				s.pollStaged(m.ID, m.Home, raise, a, func(a txn.Answer) { d.send(d.c.Asked(m, a)) })
+			}, func(a txn.Response) {
+				s.pollStaged(m.ID, m.CoordinatorPartition, raise, a, func(a txn.Response) {
+					d.send(d.c.HandleStatus(m, a))
+				})
 			})
-		case txn.CutPromise:
+		case txn.CloseTimestamp:
 			g := s.groups[m.Group]
 			// Once: what is sent again finds its fence redeemed.
 			s.net.Send("reader", g.name, m, func() {
 				g.redeem(m, func(ok bool) {
 					s.net.Send(g.name, "reader", ok, func() {
 						if ok {
-							d.c.Promised(m)
+							d.c.HandleClosed(m)
 						} else {
 							d.send(d.c.Lost(m))
 						}
@@ -130,7 +132,7 @@ func (d *cutDriver) send(ms []txn.CutMessage) {
 					})
 				})
 			})
-		case txn.CutRelease:
+		case txn.ReleaseFence:
 			g := s.groups[m.Group]
 			s.net.Send("reader", g.name, m, func() {
 				g.sched.Release(m.Term, m.Token)
@@ -178,7 +180,7 @@ func (s *txnRun) cutRead() {
 		}
 	}
 	c := s.begin()
-	d := &cutDriver{s: s, c: txn.NewCut(groups), asked: map[txn.ID]bool{}}
+	d := &cutDriver{s: s, c: txn.NewSnapshotProtocol(groups), asked: map[txn.ID]bool{}}
 	d.done = func() {
 		c.at, _ = d.c.Outcome()
 		read := func() {
@@ -202,9 +204,9 @@ func (s *txnRun) cutRead() {
 func (s *txnRun) follow() {
 	var next []docKey
 	for _, d := range s.drivers {
-		if part := d.parts[d.spec.Home]; part != nil && !d.told {
+		if part := d.parts[d.spec.CoordinatorPartition]; part != nil && !d.told {
 			for i := range part.Writes {
-				next = append(next, docKey{d.spec.Home, 1, part.Writes[i].ID})
+				next = append(next, docKey{d.spec.CoordinatorPartition, 1, part.Writes[i].ID})
 			}
 		}
 	}

@@ -91,7 +91,7 @@ type across struct {
 	p, at        hlc.Timestamp
 }
 
-func (s *stage) step(x *across, p placement.PartitionID, set func(*fsm.Txn)) txn.Answer {
+func (s *stage) step(x *across, p placement.PartitionID, set func(*fsm.Txn)) txn.Response {
 	cmd := &fsm.Txn{ID: x.id, Partition: p, Epoch: 1}
 	set(cmd)
 	r := s.do(p, fsm.Command{Txn: cmd})
@@ -106,7 +106,7 @@ func (s *stage) prepare(name, doc, homeDoc string) *across {
 	x.t = history.Transaction{Client: 100 + int(name[0]), Name: name, Call: s.now(), Outcome: history.Done}
 	x.id = txn.ID{Time: uint64(s.of(0).clock.Now()), Random: [16]byte{name[0], 15: 1}}
 	a := s.step(x, 0, func(c *fsm.Txn) {
-		c.Prepare = &fsm.Prepare{Home: x.home, Deadline: hlc.Max, Part: x.part(doc)}
+		c.Prepare = &fsm.Prepare{CoordinatorPartition: x.home, Deadline: hlc.Max, Part: x.part(doc)}
 	})
 	if a.State != txn.Prepared {
 		s.t.Fatalf("%s: %v", name, a)
@@ -138,10 +138,10 @@ func (x *across) resolve() {
 
 // Messages of a cut.
 
-func (s *stage) fence(c *txn.Cut, m txn.CutMessage) []txn.CutMessage {
-	var out []txn.CutMessage
+func (s *stage) fence(c *txn.SnapshotProtocol, m txn.SnapshotMessage) []txn.SnapshotMessage {
+	var out []txn.SnapshotMessage
 	answered := false
-	s.groups[m.Group].fence(func(h txn.Fenced) { answered, out = true, c.Fenced(m, h) })
+	s.groups[m.Group].fence(func(h txn.FenceResponse) { answered, out = true, c.HandleFence(m, h) })
 	if !answered {
 		s.t.Fatal("no answer to a fence")
 	}
@@ -149,24 +149,24 @@ func (s *stage) fence(c *txn.Cut, m txn.CutMessage) []txn.CutMessage {
 }
 
 // ask asks home; asked before, and the mistake is to ask once, nobody is.
-func (s *stage) ask(c *txn.Cut, m txn.CutMessage) []txn.CutMessage {
+func (s *stage) ask(c *txn.SnapshotProtocol, m txn.SnapshotMessage) []txn.SnapshotMessage {
 	if s.mistake == cutAskedOnce && c.Rounds() > 1 {
-		return c.Asked(m, txn.Answer{})
+		return c.HandleStatus(m, txn.Response{})
 	}
 	raise := m.At
 	if s.mistake == cutRaisesNothing {
 		raise = 0
 	}
-	r := s.do(m.Home, fsm.Command{Txn: &fsm.Txn{ID: m.ID, Partition: m.Home, Epoch: 1, Settle: &fsm.Settle{Raise: raise}}})
-	return c.Asked(m, *r.Txn)
+	r := s.do(m.CoordinatorPartition, fsm.Command{Txn: &fsm.Txn{ID: m.ID, Partition: m.CoordinatorPartition, Epoch: 1, Push: &fsm.PushTxn{Raise: raise}}})
+	return c.HandleStatus(m, *r.Txn)
 }
 
-func (s *stage) redeem(c *txn.Cut, m txn.CutMessage) bool {
+func (s *stage) redeem(c *txn.SnapshotProtocol, m txn.SnapshotMessage) bool {
 	ok := false
 	s.groups[m.Group].redeem(m, func(v bool) { ok = v })
 	s.run(s.groups[m.Group])
 	if ok {
-		c.Promised(m)
+		c.HandleClosed(m)
 	} else {
 		c.Lost(m)
 	}
@@ -174,7 +174,7 @@ func (s *stage) redeem(c *txn.Cut, m txn.CutMessage) bool {
 }
 
 // read reads documents at a cut.
-func (s *stage) read(call time.Duration, c *txn.Cut, ids ...string) {
+func (s *stage) read(call time.Duration, c *txn.SnapshotProtocol, ids ...string) {
 	at, ok := c.Outcome()
 	if !ok {
 		return // refused: its reader begins again
@@ -231,7 +231,7 @@ func TestCutScripts(t *testing.T) {
 		s.write("old", "a1")
 		s.write("old too", "a0")
 		call := s.now()
-		c := txn.NewCut([]placement.GroupID{0, 1})
+		c := txn.NewSnapshotProtocol([]placement.GroupID{0, 1})
 		fences := c.Begin()
 		s.fence(c, fences[0])
 		promises := s.fence(c, fences[1])
@@ -272,7 +272,7 @@ func TestCutScripts(t *testing.T) {
 			s.write("old too", "c0") // T is above p
 			s.wall = s.wall.Add(time.Minute / 2)
 			call := s.now()
-			c := txn.NewCut([]placement.GroupID{0})
+			c := txn.NewSnapshotProtocol([]placement.GroupID{0})
 			s.write("oldest", "c0")
 			asks := s.fence(c, c.Begin()[0])
 			promises := s.ask(c, asks[0])
@@ -288,9 +288,9 @@ func TestCutScripts(t *testing.T) {
 			w := s.prepare("w", "a0", "a1")
 			x := s.prepare("x", "b0", "a2")
 			call := s.now()
-			c := txn.NewCut([]placement.GroupID{0})
+			c := txn.NewSnapshotProtocol([]placement.GroupID{0})
 			asks := s.fence(c, c.Begin()[0])
-			var next []txn.CutMessage
+			var next []txn.SnapshotMessage
 			for _, m := range asks {
 				if m.ID == w.id {
 					s.ask(c, m) // undecided
@@ -304,10 +304,10 @@ func TestCutScripts(t *testing.T) {
 					next = s.ask(c, m) // committed
 				}
 			}
-			if next[0].Step == txn.CutAsk {
+			if next[0].Step == txn.QueryStatus {
 				next = s.ask(c, next[0]) // and w is asked about again
 			}
-			if len(next) > 0 && next[0].Step == txn.CutPromise {
+			if len(next) > 0 && next[0].Step == txn.CloseTimestamp {
 				s.redeem(c, next[0])
 			}
 			w.resolve()

@@ -78,7 +78,7 @@ type row struct{ key, value []byte }
 func openShard(e *mvcc.Engine, g placement.GroupID) (*shardMachine, error) {
 	s := &shardMachine{engine: e, group: g}
 	var err error
-	s.m, err = fsm.Open(fsm.Options{Group: g, Engine: e, TailEntries: tailEntries})
+	s.m, err = fsm.Open(fsm.Options{Group: g, Engine: e, CheckpointInterval: tailEntries})
 	return s, err
 }
 
@@ -91,7 +91,7 @@ func (s *shardMachine) Apply(entries []*Entry) ([]any, error) {
 		if len(e.Data) == 0 {
 			continue
 		}
-		void, err := leader.Void(e.Stamp, e.Term)
+		void, err := leader.IsStale(e.Stamp, e.Term)
 		if err != nil {
 			return nil, fmt.Errorf("entry %d: %w", e.Index, err)
 		}
@@ -157,7 +157,7 @@ func (s *shardMachine) Crash(spare bool) error {
 		}
 	}
 	var err error
-	s.m, err = fsm.Open(fsm.Options{Group: s.group, Engine: s.engine, TailEntries: tailEntries})
+	s.m, err = fsm.Open(fsm.Options{Group: s.group, Engine: s.engine, CheckpointInterval: tailEntries})
 	return err
 }
 

@@ -26,7 +26,7 @@ type Machine interface {
 // Entry is an entry of a group's log.
 type Entry struct {
 	Index, Term uint64
-	Stamp       []byte // leader.Stamp of the proposer's term
+	Stamp       []byte // leader.EncodeTerm of the proposer's term
 	Data        []byte // empty: a term's first entry, or the proposer's barrier
 	believed    uint64 // the proposer's term, for checks that trust no stamp
 }
@@ -209,7 +209,7 @@ func (n *Node) Propose(data []byte, believed uint64, done func(answer any, err e
 	}
 	var stamp []byte
 	if len(data) > 0 {
-		stamp = leader.Stamp(believed)
+		stamp = leader.EncodeTerm(believed)
 	}
 	n.g.run.Say("%s appends entry %d of term %d", n.name, len(n.log)+1, n.term)
 	index := uint64(len(n.log) + 1)

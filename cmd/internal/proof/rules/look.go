@@ -43,7 +43,7 @@ func search(s fsm.Snapshot, lo, hi doc.Raw, fn func(fsm.IndexEntry) bool) (ok bo
 	}
 	from, _ := index.Compared(index.GreaterOrEqual, lo)
 	to, _ := index.Compared(index.LessOrEqual, hi)
-	return true, s.Entries(0, &indexes[0], index.Both(from, to), false, fn)
+	return true, s.Entries(0, &indexes[0], index.Intersect(from, to), false, fn)
 }
 
 // index is the next step towards an index by "n".
@@ -63,7 +63,7 @@ type sight struct {
 	times  map[docKey]uint64 // of the versions that were found
 	ranged bool              // all documents with a number from lo to hi were looked for, and keys are those
 	lo, hi int
-	seen   *fsm.Seen
+	seen   *fsm.ReadSet
 }
 
 // clientLooks reads documents at any node, and then asks a leader whether they have changed.
@@ -95,7 +95,7 @@ func (s *shardRun) glance(n *Node) *sight {
 	}
 	all := []placement.PartitionID{0, 1, 2}
 	f := fsm.Footprint{Ranges: []fsm.Range{{Collection: 1, Partitions: all, Epoch: 2}}}
-	g := s.machine(n).Glance(f)
+	g := s.machine(n).OptimisticRead(f)
 	defer g.Close()
 	v := &sight{times: map[docKey]uint64{}, lo: s.IntN(100)}
 	v.hi = v.lo + s.IntN(40)
@@ -125,14 +125,14 @@ func (s *shardRun) glance(n *Node) *sight {
 	if len(v.keys) == 0 && !v.ranged {
 		return nil
 	}
-	v.seen = g.Seen()
+	v.seen = g.ReadSet()
 	return v
 }
 
 // still makes the second look, and judges what it lets pass: it must be what the log said at one
 // moment between question and answer.
 func (s *shardRun) still(n *Node, since uint64, v *sight) {
-	same, err := s.machine(n).Unchanged(v.seen)
+	same, err := s.machine(n).ValidateReadSet(v.seen)
 	if !s.Must("second look", err) || !same {
 		s.Met("looks in vain", 1)
 		return
@@ -214,7 +214,7 @@ func runLooks(r *Run, pool *enginePool, m mistake) {
 // reopen begins a machine anew, as after a crash that has lost nothing.
 func (s *txnRun) reopen() {
 	g := s.groups[s.IntN(txnGroups)]
-	m, err := fsm.Open(fsm.Options{Group: g.m.Group(), Engine: g.m.Engine(), TailEntries: tailEntries})
+	m, err := fsm.Open(fsm.Options{Group: g.m.Group(), Engine: g.m.Engine(), CheckpointInterval: tailEntries})
 	if s.Must("open", err) {
 		s.Say("%s begins anew at %d", g.name, m.Applied())
 		g.m = m
@@ -227,7 +227,7 @@ type looker struct {
 	search bool // for all documents, by the index
 	keys   map[int][]docKey
 	groups []int
-	seen   map[int]*fsm.Seen
+	seen   map[int]*fsm.ReadSet
 	parts  map[int][]history.Part
 	same   map[int]bool // see lookFailedOnly
 	tries  int
@@ -235,7 +235,7 @@ type looker struct {
 
 // lookTwice reads documents of several groups, or searches for all of them.
 func (s *txnRun) lookTwice() {
-	l := &looker{txnClient: s.begin(), search: s.Once(2), keys: map[int][]docKey{}, seen: map[int]*fsm.Seen{}, parts: map[int][]history.Part{}, same: map[int]bool{}}
+	l := &looker{txnClient: s.begin(), search: s.Once(2), keys: map[int][]docKey{}, seen: map[int]*fsm.ReadSet{}, parts: map[int][]history.Part{}, same: map[int]bool{}}
 	keys := s.some(4)
 	if l.search {
 		keys = s.keys
@@ -259,7 +259,7 @@ func (l *looker) first() {
 		}
 	}
 	type found struct {
-		seen  *fsm.Seen
+		seen  *fsm.ReadSet
 		parts []history.Part
 	}
 	for _, i := range l.groups {
@@ -268,7 +268,7 @@ func (l *looker) first() {
 		}
 		g := l.s.groups[i]
 		ask(l.s, g, "look", func(answer func(found)) {
-			l.read(g, l.keys[i], func(seen *fsm.Seen, parts []history.Part) { answer(found{seen, parts}) })
+			l.read(g, l.keys[i], func(seen *fsm.ReadSet, parts []history.Part) { answer(found{seen, parts}) })
 		}, func(f found) {
 			l.seen[i], l.parts[i] = f.seen, f.parts
 			if left--; left == 0 {
@@ -279,11 +279,11 @@ func (l *looker) first() {
 }
 
 // read reads one group's documents, one at a time: entries may be applied in between.
-func (l *looker) read(g *txnGroup, keys []docKey, done func(*fsm.Seen, []history.Part)) {
+func (l *looker) read(g *txnGroup, keys []docKey, done func(*fsm.ReadSet, []history.Part)) {
 	var f fsm.Footprint
 	_, owned := g.m.Owned()
 	f.Ranges = []fsm.Range{{Collection: 1, Partitions: owned, Epoch: 1}}
-	look := g.m.Glance(f)
+	look := g.m.OptimisticRead(f)
 	l.s.glances = append(l.s.glances, look)
 	var parts []history.Part
 	add := func(k docKey) {
@@ -318,7 +318,7 @@ func (l *looker) read(g *txnGroup, keys []docKey, done func(*fsm.Seen, []history
 			return // a message that came twice
 		}
 		if ended = len(keys) == 0; ended {
-			done(look.Seen(), parts)
+			done(look.ReadSet(), parts)
 			look.Close()
 			return
 		}
@@ -340,7 +340,7 @@ func (l *looker) second() {
 		g, seen := s.groups[i], l.seen[i]
 		ask(s, g, "has it changed?", func(answer func(bool)) {
 			prepared := func(then func()) {
-				holders, err := g.m.Touching(seen)
+				holders, err := g.m.ConflictingIntents(seen)
 				if s.mistake == lookPreparedUnread {
 					holders = nil
 				}
@@ -351,7 +351,7 @@ func (l *looker) second() {
 			same := false
 			list := func(then func()) {
 				var err error
-				same, err = g.m.Unchanged(seen)
+				same, err = g.m.ValidateReadSet(seen)
 				s.Must("second look", err)
 				then()
 			}
@@ -405,7 +405,7 @@ func (l *looker) judge(changed bool) {
 func (c *txnClient) searched() {
 	from, _ := index.Compared(index.GreaterOrEqual, doc.AppendString(nil, "v"))
 	to, _ := index.Compared(index.LessOrEqual, doc.AppendString(nil, "w"))
-	in := index.Both(from, to)
+	in := index.Intersect(from, to)
 	for p := range placement.PartitionID(txnPartitions) {
 		part := c.part(p)
 		part.Reads = slices.DeleteFunc(part.Reads, func(r txn.Read) bool { return r.At == 0 })

@@ -112,14 +112,14 @@ func TestLookLeaders(t *testing.T) {
 		}
 	}()
 	key := fsm.ReadKey{Partition: 0, Epoch: 1, Collection: 1, ID: "a"}
-	look := func(n *Node) (number int, seen *fsm.Seen) {
-		s := n.m.(*shardMachine).m.Glance(fsm.Footprint{Documents: []fsm.ReadKey{key}})
+	look := func(n *Node) (number int, seen *fsm.ReadSet) {
+		s := n.m.(*shardMachine).m.OptimisticRead(fsm.Footprint{Documents: []fsm.ReadKey{key}})
 		defer s.Close()
 		d, err := s.Get(key, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return numberOf(d.Body), s.Seen()
+		return numberOf(d.Body), s.ReadSet()
 	}
 	for _, tc := range []struct {
 		name string
@@ -163,7 +163,7 @@ func TestLookLeaders(t *testing.T) {
 				g.run()
 				asked, at := tc.play(g, rule)
 				number, seen := look(at)
-				same, err := at.m.(*shardMachine).m.Unchanged(seen)
+				same, err := at.m.(*shardMachine).m.ValidateReadSet(seen)
 				if err != nil {
 					t.Fatal(err)
 				}

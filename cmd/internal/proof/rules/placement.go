@@ -40,7 +40,7 @@ func (p *placementMachine) Apply(entries []*Entry) ([]any, error) {
 			answers[i] = e.Term
 			continue
 		}
-		void, err := leader.Void(e.Stamp, e.Term)
+		void, err := leader.IsStale(e.Stamp, e.Term)
 		if err != nil {
 			return nil, err
 		}

@@ -114,7 +114,7 @@ func runShard(r *Run, pool *enginePool) {
 		if r.Once(8) {
 			skew *= 1000
 		}
-		s.leaders[n] = &shardLeader{n: n, sched: leader.NewScheduler(shardLimits, &leader.Rounds{Few: 2}), clock: hlc.NewClockOver(func() time.Time { return s.wall.Add(skew) }, s.ran)}
+		s.leaders[n] = &shardLeader{n: n, sched: leader.NewScheduler(shardLimits, &leader.Rounds{MinCallers: 2}), clock: hlc.NewClockOver(func() time.Time { return s.wall.Add(skew) }, s.ran)}
 	}
 	s.g.Elect(s.g.nodes[0], size)
 	s.g.Settle()
@@ -221,7 +221,7 @@ func (s *shardRun) apply(n *Node, most int) {
 	m := s.machine(n)
 	s.leaders[n].clock.Observe(m.Latest())
 	// Else no clock has to be as far, and what is sent now is refused as expired.
-	if requests, _ := m.Horizons(); requests > max(m.Clock(), hlc.Timestamp(m.Youngest())) {
+	if requests, _ := m.Horizons(); requests > max(m.Clock(), hlc.Timestamp(m.NewestRequestTime())) {
 		s.Fail("%s: the horizon of request IDs is %v, ahead of the clock, %v, and of every ID", n.name, requests, m.Clock())
 	}
 }
@@ -236,7 +236,7 @@ func (s *shardRun) lead(n *Node) {
 func (s *shardRun) follow(n *Node) {
 	l := s.leaders[n]
 	if !n.up {
-		l.sched, l.made, l.flying = leader.NewScheduler(shardLimits, &leader.Rounds{Few: 2}), nil, 0
+		l.sched, l.made, l.flying = leader.NewScheduler(shardLimits, &leader.Rounds{MinCallers: 2}), nil, 0
 		return
 	}
 	l.sched.Shut(errNotLeader)
@@ -246,7 +246,7 @@ func (s *shardRun) follow(n *Node) {
 // tell tells what the scheduler has decided.
 func (l *shardLeader) tell() {
 	for _, o := range l.sched.Outcomes() {
-		o.Tell()
+		o.Deliver()
 	}
 }
 
@@ -260,7 +260,7 @@ func (s *shardRun) propose(l *shardLeader, c fsm.Command, done func(index uint64
 		done(l.landing, r, nil)
 	}}
 	taken := false
-	if l.n.up && s.machine(l.n).Fits(&c) == nil {
+	if l.n.up && s.machine(l.n).CheckLevel(&c) == nil {
 		if s.Once(8) {
 			taken = l.sched.Defer(p)
 		} else {
@@ -313,11 +313,11 @@ func (s *shardRun) landed(l *shardLeader, e *leader.Entry, index uint64, answer 
 	l.flying--
 	switch results, ok := answer.([]fsm.Result); {
 	case err == nil && ok:
-		l.sched.Land(e, s.wall, results)
+		l.sched.OnApplied(e, s.wall, results)
 	case err == errVoid || err == errNotLeader:
-		l.sched.Refuse(e, err, errNotLeader)
+		l.sched.OnRejected(e, err, errNotLeader)
 	default:
-		l.sched.Lose(e, err, errNotLeader)
+		l.sched.OnUnknown(e, err, errNotLeader)
 	}
 	l.landing = index
 	l.tell()
@@ -537,7 +537,7 @@ func (s *shardRun) readAt(l *shardLeader, ts hlc.Timestamp, done func(err error)
 		})
 		return
 	}
-	switch landed, ok := l.sched.Promise(ts, nil, done); {
+	switch landed, ok := l.sched.CloseTimestamp(ts, nil, done); {
 	case !ok:
 		done(errNotLeader)
 	case landed:
@@ -601,17 +601,17 @@ func (s *shardRun) own(n *Node) {
 		c = m.DigestCommand()
 	case 1, 2:
 		if s.Once(2) {
-			present := m.Reached()
+			present := m.CurrentTimeMarker()
 			present.Elapsed = s.ran()
-			c.Moment = &present
+			c.TimeMarker = &present
 			break
 		}
 		now := l.clock.Now()
 		h := &fsm.Horizon{History: []fsm.HistoryHorizon{{Collection: placement.CollectionID(1 + s.IntN(2)), At: now.Add(-time.Duration(s.IntN(8)) * time.Millisecond)}}}
 		if s.Once(3) {
 			requests, _ := m.Horizons()
-			if old, ok := leader.Past(m.Moments(), s.ran(), shardRequestTTL); ok {
-				if to, ok := leader.Forget(requests, old, now); ok {
+			if old, ok := leader.Past(m.TimeMarkers(), s.ran(), shardRequestTTL); ok {
+				if to, ok := leader.RequestIDHorizon(requests, old, now); ok {
 					h.RequestIDs = to
 				}
 			}
@@ -921,7 +921,7 @@ func (s *shardRun) judgeRows(rows []row) {
 	if at != len(kept) {
 		s.Fail("lost: %v at %d", keys[at], kept[at].time)
 	}
-	answers, err := s.g.nodes[0].m.(*shardMachine).m.Remembered()
+	answers, err := s.g.nodes[0].m.(*shardMachine).m.StoredResultCount()
 	if s.Must("counting answers", err) && answers != len(s.model.answers) {
 		s.Fail("%d answers are stored, %d are to be remembered", answers, len(s.model.answers))
 	}

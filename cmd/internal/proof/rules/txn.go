@@ -92,7 +92,7 @@ type txnRun struct {
 	stables  []stable          // what was read at a time, for ever
 	cuts     bool              // some read at cuts
 	later    []func()          // what readers at cuts do when they come to it
-	glances  []*fsm.Glance
+	glances  []*fsm.OptimisticRead
 	searches bool // who reads all documents has searched for them by an index
 }
 
@@ -229,7 +229,7 @@ func (g *txnGroup) schedule() {
 		g.log = append(g.log, e)
 	}
 	for _, o := range g.sched.Outcomes() {
-		o.Tell()
+		o.Deliver()
 	}
 }
 
@@ -242,7 +242,7 @@ func (g *txnGroup) apply(n int) {
 		if !ok {
 			return
 		}
-		g.sched.Land(e, g.run.wall, results)
+		g.sched.OnApplied(e, g.run.wall, results)
 		g.schedule()
 	}
 }
@@ -281,8 +281,8 @@ func describeTxn(c *fsm.Command, r *fsm.Result) string {
 			what = fmt.Sprintf("decide at %d", t.Decide.MaxP)
 		case t.Resolve != nil:
 			what = fmt.Sprintf("resolve %v at %d", t.Resolve.Commit, t.Resolve.At)
-		case t.Settle != nil:
-			what = fmt.Sprintf("settle, abort %v, raise %d", t.Settle.Abort, t.Settle.Raise)
+		case t.Push != nil:
+			what = fmt.Sprintf("settle, abort %v, raise %d", t.Push.Abort, t.Push.Raise)
 		case t.Commit != nil:
 			what = "commit"
 		case t.Forget != nil:
@@ -326,7 +326,7 @@ func (s *txnRun) changeLeader() {
 	g.lead()
 	before.Shut(errNotLeader)
 	for _, o := range before.Outcomes() {
-		o.Tell()
+		o.Deliver()
 	}
 	s.Say("%s changes its leader", g.name)
 	s.Met("leader changes", 1)
@@ -376,7 +376,7 @@ func (s *txnRun) die() {
 }
 
 // command sends one command of a transaction to its group.
-func (s *txnRun) command(x *fsm.Txn, done func(txn.Answer)) {
+func (s *txnRun) command(x *fsm.Txn, done func(txn.Response)) {
 	g := s.of(x.Partition)
 	x.Epoch = 1
 	s.net.Send("coordinator", g.name, x.ID, func() {
@@ -396,7 +396,7 @@ func (g *txnGroup) promise(keys []fsm.ReadKey, t hlc.Timestamp, done func(error)
 		g.propose(fsm.Command{Ceiling: &fsm.Ceiling{To: t.Add(5 * time.Millisecond)}}, func(fsm.Result) { g.promise(keys, t, done) })
 		return
 	}
-	switch landed, ok := g.sched.Promise(t, keys, done); {
+	switch landed, ok := g.sched.CloseTimestamp(t, keys, done); {
 	case !ok:
 		done(errNotLeader)
 	case landed:
@@ -436,7 +436,7 @@ func (s *txnRun) settleHolders(g *txnGroup, met []fsm.Holder, t hlc.Timestamp, d
 	}
 	for _, h := range met {
 		s.Met("readers at an intent", 1)
-		told := func(a txn.Answer) {
+		told := func(a txn.Response) {
 			if a.State == txn.None {
 				one() // the old version is current, or stays so up to t
 				return
@@ -445,29 +445,29 @@ func (s *txnRun) settleHolders(g *txnGroup, met []fsm.Holder, t hlc.Timestamp, d
 			x.Epoch = 1
 			g.propose(fsm.Command{Txn: x}, func(fsm.Result) { one() })
 		}
-		home := s.of(h.Home)
+		home := s.of(h.CoordinatorPartition)
 		if t == 0 {
-			ask(s, home, "what became of it?", func(answer func(txn.Answer)) {
-				a, err := home.m.Decision(h.Home, 1, h.ID)
+			ask(s, home, "what became of it?", func(answer func(txn.Response)) {
+				a, err := home.m.Decision(h.CoordinatorPartition, 1, h.ID)
 				s.Must("decision", err)
 				answer(a)
-			}, func(a txn.Answer) { s.pollStaged(h.ID, h.Home, 0, a, told) })
+			}, func(a txn.Response) { s.pollStaged(h.ID, h.CoordinatorPartition, 0, a, told) })
 			continue
 		}
 		raise := t
 		if s.mistake == asksRaiseNothing {
 			raise = 0
 		}
-		ask(s, home, "keep it above", func(answer func(txn.Answer)) {
-			home.propose(fsm.Command{Txn: &fsm.Txn{ID: h.ID, Partition: h.Home, Epoch: 1, Settle: &fsm.Settle{Raise: raise}}},
+		ask(s, home, "keep it above", func(answer func(txn.Response)) {
+			home.propose(fsm.Command{Txn: &fsm.Txn{ID: h.ID, Partition: h.CoordinatorPartition, Epoch: 1, Push: &fsm.PushTxn{Raise: raise}}},
 				func(r fsm.Result) { answer(*r.Txn) })
-		}, func(a txn.Answer) { s.pollStaged(h.ID, h.Home, raise, a, told) })
+		}, func(a txn.Response) { s.pollStaged(h.ID, h.CoordinatorPartition, raise, a, told) })
 	}
 }
 
 // pollStaged goes on with home's answer, and asks the participants if it is to.
-func (s *txnRun) pollStaged(id txn.ID, home placement.PartitionID, above hlc.Timestamp, first txn.Answer, told func(txn.Answer)) {
-	q := txn.NewInquiry(home, false, above)
+func (s *txnRun) pollStaged(id txn.ID, home placement.PartitionID, above hlc.Timestamp, first txn.Response, told func(txn.Response)) {
+	q := txn.NewStatusRecovery(home, false, above)
 	var send func(ms []txn.Message)
 	look := func(ms []txn.Message) {
 		if a, known := q.Outcome(); known {
@@ -482,16 +482,16 @@ func (s *txnRun) pollStaged(id txn.ID, home placement.PartitionID, above hlc.Tim
 			g := s.of(m.To)
 			x := fsm.MessageTxn(id, m)
 			x.Epoch = 1
-			ask(s, g, m, func(answer func(txn.Answer)) {
+			ask(s, g, m, func(answer func(txn.Response)) {
 				g.propose(fsm.Command{Txn: x}, func(r fsm.Result) { answer(*r.Txn) })
-			}, func(a txn.Answer) {
+			}, func(a txn.Response) {
 				if _, known := q.Outcome(); !known {
-					look(q.Answer(m, a))
+					look(q.HandleResponse(m, a))
 				}
 			})
 		}
 	}
-	look(q.Answer(q.Begin()[0], first))
+	look(q.HandleResponse(q.Begin()[0], first))
 }
 
 // txnClient is one transaction of a client.
@@ -651,20 +651,20 @@ type driver struct {
 	dead  bool
 	told  bool
 	early bool
-	done  func(txn.Answer)
+	done  func(txn.Response)
 }
 
 // commit sends the transaction to a coordinator.
 func (c *txnClient) commit(id txn.ID) {
 	s := c.s
-	spec := txn.Spec{ID: id, Home: c.home, Deadline: hlc.FromTime(s.wall.Add(txnPatience)), Ordered: s.Once(3), Parallel: s.Once(2)}
+	spec := txn.Spec{ID: id, CoordinatorPartition: c.home, Deadline: hlc.FromTime(s.wall.Add(txnPatience)), Ordered: s.Once(3), Parallel: s.Once(2)}
 	for p := range c.parts {
 		if p != c.home {
 			spec.Participants = append(spec.Participants, p)
 		}
 	}
 	slices.Sort(spec.Participants)
-	told := func(a txn.Answer) {
+	told := func(a txn.Response) {
 		switch a.State {
 		case txn.Committed:
 			c.end(history.Done, "")
@@ -698,7 +698,7 @@ func (c *txnClient) commit(id txn.ID) {
 				y.ID.Random[7] = byte(c.retry)
 				x = &y
 			}
-			s.command(x, func(a txn.Answer) {
+			s.command(x, func(a txn.Response) {
 				cl.done = true
 				if !ended {
 					ended = true
@@ -731,8 +731,11 @@ func (d *driver) send(ms []txn.Message) {
 			if s.mistake == readsUnlocked {
 				part.Reads = nil
 			}
-			x.Prepare = &fsm.Prepare{Home: d.spec.Home, Deadline: d.spec.Deadline, Born: d.born, Part: part}
-			if m.To == d.spec.Home {
+			x.Prepare = &fsm.Prepare{
+				CoordinatorPartition: d.spec.CoordinatorPartition, Deadline: d.spec.Deadline, FirstAttempt: d.born,
+				Part: part,
+			}
+			if m.To == d.spec.CoordinatorPartition {
 				s.Met("staged", 1)
 				x.Prepare.Participants = d.spec.Participants
 			}
@@ -749,33 +752,33 @@ func (d *driver) send(ms []txn.Message) {
 				g := s.of(m.To)
 				a, err := g.m.Decision(m.To, 1, d.id)
 				if s.Must("decision", err); a.State == txn.None {
-					s.net.Send(g.name, "coordinator", "aborted", func() { d.answered(m, txn.Answer{State: txn.Aborted}) })
+					s.net.Send(g.name, "coordinator", "aborted", func() { d.answered(m, txn.Response{State: txn.Aborted}) })
 					continue
 				}
 			}
 		}
 		d.out[m] = true
-		s.command(x, func(a txn.Answer) { d.answered(m, a) })
+		s.command(x, func(a txn.Response) { d.answered(m, a) })
 	}
 }
 
-func (d *driver) answered(m txn.Message, a txn.Answer) {
+func (d *driver) answered(m txn.Message, a txn.Response) {
 	if d.dead {
 		return
 	}
 	s := d.s
 	delete(d.out, m)
-	next := d.c.Answer(m, a)
+	next := d.c.HandleResponse(m, a)
 	switch {
 	case s.mistake == decideEarly && !d.spec.Parallel && m.Step == txn.Prepare && a.State == txn.Prepared && !d.early:
 		d.early = true
-		next = append(next, txn.Message{Step: txn.Decide, To: d.spec.Home, At: a.At})
+		next = append(next, txn.Message{Step: txn.Decide, To: d.spec.CoordinatorPartition, At: a.At})
 	case s.mistake == resolvedBeforeDecide && m.Step == txn.Prepare && a.State == txn.Prepared:
 		next = append(next, txn.Message{Step: txn.Resolve, To: m.To, At: a.At, Commit: true})
 	case s.mistake == forgottenEarly && m.Step == txn.Resolve && m.Commit:
 		// Forgotten, the request ID is what is left, and it expires.
-		home := s.of(d.spec.Home)
-		d.send([]txn.Message{{Step: txn.Forget, To: d.spec.Home}})
+		home := s.of(d.spec.CoordinatorPartition)
+		d.send([]txn.Message{{Step: txn.Forget, To: d.spec.CoordinatorPartition}})
 		home.propose(fsm.Command{Horizon: &fsm.Horizon{RequestIDs: hlc.Timestamp(d.id.Time) + 1}}, func(fsm.Result) {})
 	}
 	d.send(next)
@@ -811,21 +814,24 @@ func (s *txnRun) recoverAt(g *txnGroup, now hlc.Timestamp) {
 			continue
 		}
 		if s.mistake == abortAlone {
-			s.command(&fsm.Txn{ID: h.ID, Partition: h.Partition, Resolve: &fsm.Resolve{}}, func(txn.Answer) {})
+			s.command(&fsm.Txn{ID: h.ID, Partition: h.Partition, Resolve: &fsm.Resolve{}}, func(txn.Response) {})
 			continue
 		}
-		r, first := txn.NewRecovery(h.ID, h.Home, h.Partition, h.At)
-		s.rescue(h.ID, h.Home, r, first)
+		r, first := txn.NewRecovery(h.ID, h.CoordinatorPartition, h.Partition, h.At)
+		s.rescue(h.ID, h.CoordinatorPartition, r, first)
 	}
 	for _, u := range g.m.Unfinished(now) {
-		r, first := txn.NewFinish(u.ID, u.Home, u.Record)
-		s.rescue(u.ID, u.Home, r, first)
+		r, first := txn.NewFinish(u.ID, u.CoordinatorPartition, u.Record)
+		s.rescue(u.ID, u.CoordinatorPartition, r, first)
 	}
 }
 
 func (s *txnRun) rescue(id txn.ID, home placement.PartitionID, r txn.Recovery, first []txn.Message) {
 	s.Met("recoveries", 1)
-	d := &driver{s: s, id: id, c: r.Coordinator, spec: txn.Spec{Home: home}, out: map[txn.Message]bool{}, told: true}
+	d := &driver{
+		s: s, id: id, c: r.Coordinator, spec: txn.Spec{CoordinatorPartition: home}, out: map[txn.Message]bool{},
+		told: true,
+	}
 	s.drivers = append(s.drivers, d)
 	d.send(first)
 }

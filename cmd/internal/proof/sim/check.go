@@ -127,13 +127,13 @@ func (c *Cluster) CheckTransactions(ctx context.Context) []error {
 				m := r.group.Machine()
 				for _, h := range m.Holders() {
 					err := fmt.Errorf("%s on %s: transaction %s, prepared by partition %d, home %d, is held %v past its deadline (%d reads, %d writes)",
-						id, r.node.ID, h.ID, h.Partition, h.Home, time.Since(h.Deadline.Time()).Round(time.Millisecond), h.Reads, h.Writes)
+						id, r.node.ID, h.ID, h.Partition, h.CoordinatorPartition, time.Since(h.Deadline.Time()).Round(time.Millisecond), h.Reads, h.Writes)
 					left = append(left, err)
 				}
 				for _, u := range m.Unfinished(hlc.Max) {
-					left = append(left, fmt.Errorf("%s on %s: transaction %s of home %d was committed at %v, and its record is still there", id, r.node.ID, u.ID, u.Home, u.Record.At))
+					left = append(left, fmt.Errorf("%s on %s: transaction %s of home %d was committed at %v, and its record is still there", id, r.node.ID, u.ID, u.CoordinatorPartition, u.Record.At))
 				}
-				if n := r.group.LocksUpFront(); n > 0 {
+				if n := r.group.PessimisticLockCount(); n > 0 {
 					left = append(left, fmt.Errorf("%s on %s: %d documents are locked up front", id, r.node.ID, n))
 				}
 			}

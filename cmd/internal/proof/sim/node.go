@@ -339,7 +339,7 @@ func (n *Node) config(l *life) node.Config {
 		NewestBytes:      256 << 10, // small, so that some are pushed out
 		Copies:           func(string) (backup.Store, error) { return n.c.copies.open(l.over), nil },
 		Host: func(c *shardgroup.Config) {
-			c.Unpaced = true
+			c.Unthrottled = true
 			l.mount.stores(c)
 			c.JoinAfterFatal = true
 			c.OnHalt = func(h *shardgroup.HaltError) { n.c.halted(n, h) }

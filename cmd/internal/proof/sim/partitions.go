@@ -61,7 +61,7 @@ func (x *stage) grown(ctx context.Context) error {
 			continue
 		}
 		x.c.note("the cluster has %d shard groups", len(v.Groups))
-		return x.moved(ctx, client.MembersRequest{Act: client.ActGroups, Group: uint32(len(v.Staying()))})
+		return x.moved(ctx, client.MembersRequest{Act: client.ActGroups, Group: uint32(len(v.RemainingGroups()))})
 	}
 	return ctx.Err()
 }
@@ -89,9 +89,10 @@ func balance(to client.Balance) func(*stage, *Event, []*Node, []*Node) error {
 
 // hasty is a balancer that finds something to do all the time.
 var hasty = balancer.Options{
-	Every: 150 * time.Millisecond, Window: 450 * time.Millisecond, Busy: 2, Documents: 10, Bytes: 1 << 10,
-	Uneven: 0.1, Better: 0.01, Aim: 0.01, MaxMoves: 4, Regret: time.Second, LeadersRest: 400 * time.Millisecond,
-	GroupBytes: 1,
+	Interval: 150 * time.Millisecond, Window: 450 * time.Millisecond, BusyRate: 2, Documents: 10, Bytes: 1 << 10,
+	MinImbalance: 0.1, MinGain: 0.01, TargetImbalance: 0.01, MaxMoves: 4, UndoBackoff: time.Second,
+	LeaderCooldown: 400 * time.Millisecond,
+	GroupBytes:     1,
 }
 
 func (x *stage) insistMoves(req client.MembersRequest) {

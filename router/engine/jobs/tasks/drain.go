@@ -38,7 +38,7 @@ func (q *drainRequest) Fields(c *router.Codec) {
 }
 
 func serveDrain(ctx context.Context, g router.Group, q *drainRequest) (*struct{}, error) {
-	whole, err := g.Wholly(func() error { return awaitPrepared(ctx, g, q.collections...) })
+	whole, err := g.ReadWhole(func() error { return awaitPrepared(ctx, g, q.collections...) })
 	if err == nil && !whole {
 		err = api.Refuse(api.CodeUnavailable, "a partition of %s is moving (retry)", q.group)
 	}
@@ -48,22 +48,24 @@ func serveDrain(ctx context.Context, g router.Group, q *drainRequest) (*struct{}
 // awaitPrepared waits for the end of the transactions that are now about to write to the collections. Without
 // collections it waits for all prepared ones, also those that only hold read locks in the group.
 func awaitPrepared(ctx context.Context, g router.Group, collections ...placement.CollectionID) error {
-	var first []txn.Open
+	var first []txn.UnresolvedTxn
 	for begun := false; ; begun = true {
-		f, err := g.Look(ctx, collections)
+		f, err := g.ReadClock(ctx, collections)
 		if err != nil {
 			return err
 		}
 		if len(collections) == 0 {
 			f.Undecided = nil
 			for _, h := range g.Transactions().Holders() {
-				f.Undecided = append(f.Undecided, txn.Open{ID: h.ID, Home: h.Home})
+				f.Undecided = append(f.Undecided, txn.UnresolvedTxn{
+					ID: h.ID, CoordinatorPartition: h.CoordinatorPartition,
+				})
 			}
 		}
 		if !begun {
 			first = f.Undecided
 		}
-		if !slices.ContainsFunc(f.Undecided, func(o txn.Open) bool { return slices.Contains(first, o) }) {
+		if !slices.ContainsFunc(f.Undecided, func(o txn.UnresolvedTxn) bool { return slices.Contains(first, o) }) {
 			return nil
 		}
 		if !router.Pause(ctx, buildPoll) {

@@ -185,15 +185,15 @@ func (e *expiring) find(ctx context.Context, by time.Time) (items []api.WriteIte
 			keys = append(keys, k)
 		}
 		if len(keys) == expiryBatch {
-			e.from = fsm.PlaceOf(&at)
+			e.from = fsm.PositionOf(&at)
 		}
 		return len(keys) < expiryBatch
 	})
-	if room := expiryBatch - len(keys); err == nil && room > 0 && x.Traits&index.Wild != 0 {
+	if room := expiryBatch - len(keys); err == nil && room > 0 && x.Traits&index.Overflow != 0 {
 		// Of documents with too many values the index does not tell the dates: some of them are looked
 		// at, all with the same chance.
 		n, first := 0, len(keys)
-		err = s.Entries(0, x, index.PointOf(index.Any), false, func(at fsm.IndexEntry) bool {
+		err = s.Entries(0, x, index.PointOf(index.OverflowKey), false, func(at fsm.IndexEntry) bool {
 			if n++; n <= room {
 				keys = append(keys, keyOf(at))
 			} else if i := mathrand.IntN(n); i < room {

@@ -72,7 +72,7 @@ func (j indexJob) Spec() jobs.Spec {
 		ID: fmt.Sprint("index-", j.x.ID), Collection: j.c.Name, Description: "build index " + j.x.Spec.Name,
 		Groups: router.GroupIDs(j.v), Revision: fmt.Sprint(max(j.x.CreatedAt, j.x.GlobalAt)), Rest: 1,
 	}
-	if j.x.Holds() {
+	if j.x.HasValueEntries() {
 		spec.SaveEvery = buildSaveEvery
 	}
 	return spec
@@ -92,7 +92,7 @@ func (j indexJob) Step(ctx context.Context, run *jobs.Run, checkpoint []byte) (n
 	case !slices.Contains(j.x.Building, run.Group):
 		run.Progress(local.Documents, local.Documents)
 		run.Wait(api.JobIdle, time.Second)
-	case !j.x.Holds():
+	case !j.x.HasValueEntries():
 		run.Progress(local.Done, local.Documents)
 		run.Wait(api.JobRunning, buildPoll)
 	case !local.Built || len(j.x.Unheard) > 0 || local.Epoch < j.x.Epoch: // until all writes maintain the entries
@@ -131,7 +131,7 @@ type claimed struct {
 	id   string
 	at   hlc.Timestamp
 	body doc.Raw
-	held []unique.Held
+	held []unique.Claim
 }
 
 // step gives the values of the next documents their entries.
@@ -145,7 +145,10 @@ func (b *uniqueBuild) step(ctx context.Context, run *jobs.Run, checkpoint []byte
 	}
 	set := unique.SetOf(&placement.Collection{ID: b.c.ID, Name: b.c.Name, Indexes: []placement.Index{*b.x}})
 	var batch claimBatch
-	whole, err := b.g.Wholly(func() (err error) { batch, err = b.next(ctx, set, string(checkpoint[1+n:])); return err })
+	whole, err := b.g.ReadWhole(func() (err error) {
+		batch, err = b.next(ctx, set, string(checkpoint[1+n:]))
+		return err
+	})
 	if err != nil || !whole { // a partition was about to move, and comes back while this index is built
 		run.Wait(api.JobWaiting, buildPoll)
 		return checkpoint, false, err
@@ -212,7 +215,7 @@ func (b *uniqueBuild) next(ctx context.Context, set *unique.Set, after string) (
 }
 
 // valuesOf returns the values of a document, and whether it has any or too many.
-func valuesOf(set *unique.Set, d *api.Document) (held []unique.Held, matters bool) {
+func valuesOf(set *unique.Set, d *api.Document) (held []unique.Claim, matters bool) {
 	held = set.Values(d.ID, d.Body)
 	return held, len(held) > 0 || set.Check(d.ID, d.Body, placement.LatestLevel) != ""
 }
@@ -224,11 +227,11 @@ func (b *uniqueBuild) claim(ctx context.Context, set *unique.Set, docs []claimed
 	var p router.Backoff
 	for all := docs; len(all) > 0; {
 		docs := all[:fitting(all)]
-		holder := map[unique.Held]*claimed{}
+		holder := map[unique.Claim]*claimed{}
 		v := b.r.Opts.Placement.View()
 		t := b.r.commits.NewTransaction(router.PartitionOf(v, b.c, docs[0].id), v.Epoch, 0)
 		var twice *claimed
-		var value unique.Held
+		var value unique.Claim
 		for i := range docs {
 			d := &docs[i]
 			if no := set.Check(d.id, d.body, v.Level); no != "" {
@@ -257,7 +260,7 @@ func (b *uniqueBuild) claim(ctx context.Context, set *unique.Set, docs []claimed
 				all = all[len(docs):]
 				continue
 			case e == nil && a.Conflict != nil && a.Conflict.Code == api.CodeDuplicateValue:
-				value = unique.Held{In: a.Conflict.Collection, Entry: a.Conflict.ID}
+				value = unique.Claim{Collection: a.Conflict.Collection, Entry: a.Conflict.ID}
 				twice, other = holder[value], a.Conflict.Detail
 			}
 		}

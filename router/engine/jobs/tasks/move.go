@@ -78,7 +78,7 @@ func (r *Tasks) moveJobs(v *placement.View) []jobs.Job {
 		groups := [2]placement.GroupID{m.From, m.To}
 		via := routes[groups]
 		if via == nil {
-			via = &route{ready: v.Takes(m.To)}
+			via = &route{ready: v.AcceptsPartitions(m.To)}
 			_, via.source, _ = r.replica(m.From)
 			routes[groups] = via
 		}
@@ -147,7 +147,7 @@ func (j *moveJob) Step(ctx context.Context, run *jobs.Run, _ []byte) (_ []byte, 
 		c.abort(ctx, errMoveOver)
 	default:
 		// A new leader must first apply its predecessor's fence. If it cannot, the move is listed again.
-		if _, err := g.Look(ctx, nil); err == nil {
+		if _, err := g.ReadClock(ctx, nil); err == nil {
 			c.runBatch(ctx)
 		}
 	}

@@ -137,8 +137,8 @@ func TestFenceEndsWithoutATurn(t *testing.T) {
 		source.r.turns <- struct{}{}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if done, err := source.settle(ctx, 1); done || err != nil || source.machine.HandsOver() {
-			t.Errorf("done: %t, fenced: %t, %v", done, source.machine.HandsOver(), err)
+		if done, err := source.settle(ctx, 1); done || err != nil || source.machine.HandoverInProgress() {
+			t.Errorf("done: %t, fenced: %t, %v", done, source.machine.HandoverInProgress(), err)
 		}
 	})
 }

@@ -24,7 +24,7 @@ type carrier struct {
 
 	confirmed []fsm.MoveIndexes // the descriptors that the target had before the batch
 
-	out      *fsm.Departure
+	out      *fsm.PartitionExport
 	seq, sum uint64
 	bytes    int
 	latency  time.Duration // of the target's last commit
@@ -54,7 +54,7 @@ func (c *carrier) start(ctx context.Context) (err error) {
 	if c.wasFenced() {
 		return errMoveOver
 	}
-	if c.out, err = c.machine.Depart(c.m.Partition); err != nil {
+	if c.out, err = c.machine.ExportPartition(c.m.Partition); err != nil {
 		return err
 	}
 	if err := c.send(ctx, &fsm.Move{Begin: &fsm.MoveBegin{From: c.m.From}}); err != nil {
@@ -107,7 +107,7 @@ func (b *backlog) ends(left int) bool {
 // checkTarget returns nil if the target could go on with the partition, and nothing else postpones the handover.
 func (c *carrier) checkTarget(ctx context.Context) error {
 	switch {
-	case c.r.Opts.Placement.View().BuildsValues():
+	case c.r.Opts.Placement.View().BuildsValueIndex():
 		return api.Refuse(api.CodeUnavailable, "a unique or global index is being built")
 	case c.r.commits.SnapshotsNeedQuiet():
 		return api.Refuse(api.CodeUnavailable, "queries are waiting for a consistent snapshot")

@@ -95,14 +95,14 @@ func (r *Tasks) serveMove(ctx context.Context, g router.Group, q *moveRequest) (
 		if !ok {
 			return nil, api.Refuse(api.CodeUnavailable, "the group is not here")
 		}
-		if _, err := g.Look(ctx, []placement.CollectionID{}); err != nil { // it leads, and has applied all acknowledged entries
+		if _, err := g.ReadClock(ctx, []placement.CollectionID{}); err != nil { // it leads, and has applied all acknowledged entries
 			return nil, err
 		}
 		a.holdings = machine.Holdings()
 	case moveCheck:
 		if !ok || len(q.commands) != 1 || q.commands[0].Move.Finish == nil {
 			a.rejection = api.Refuse(api.CodeBadRequest, "only the last step of a move can be checked")
-		} else if lacks := machine.Lacks(&q.commands[0].Move.Finish.State); lacks != "" {
+		} else if lacks := machine.MoveBlocker(&q.commands[0].Move.Finish.State); lacks != "" {
 			a.rejection = api.Refuse(api.CodeUnavailable, "%s", lacks)
 		} else {
 			a.rejection = r.lacksIndex(machine, q.group, q.commands[0].Move.Finish.State.Indexes)

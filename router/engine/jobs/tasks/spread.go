@@ -128,8 +128,8 @@ func (j spreadJob) move(ctx context.Context, entries []api.Document) (committed 
 			continue
 		}
 		part.Reads = append(part.Reads, txn.Read{Collection: in, ID: e.ID, At: hlc.Timestamp(e.UpdatedAt)})
-		t.AddEntry(j.v, j.c, unique.Held{In: in, Entry: e.ID}, txn.Op{Op: api.OpDelete, Body: e.Body})
-		t.AddEntry(j.v, j.c, unique.Held{In: in, Entry: to}, txn.Op{Op: api.OpPut, Body: e.Body})
+		t.AddEntry(j.v, j.c, unique.Claim{Collection: in, Entry: e.ID}, txn.Op{Op: api.OpDelete, Body: e.Body})
+		t.AddEntry(j.v, j.c, unique.Claim{Collection: in, Entry: to}, txn.Op{Op: api.OpPut, Body: e.Body})
 	}
 	if len(part.Reads) == 0 {
 		return true, nil

@@ -135,13 +135,13 @@ func TestSpreadFailsEarlierSearches(t *testing.T) {
 	}
 	earlier := c.checkLatest(0, c.times)
 	g := c.Groups[router.GroupIDs(c.Places.View())[0]]
-	seen := fsm.Seen{Since: g.Machine.Applied(), Collection: unique.IndexEntries(c.index().ID)}
+	seen := fsm.ReadSet{Since: g.Machine.Applied(), Collection: unique.IndexEntries(c.index().ID)}
 	c.watch()
 	c.ReconcileIndexes(t)
 	if before, after := commit(earlier), commit(c.checkLatest(0, c.times)); before != api.CodeTxnConflict || after != api.CodeOK {
 		t.Errorf("a search before the spread ends with code %d, and one after it with %d", before, after)
 	}
-	if unchanged, _ := g.Machine.Unchanged(&seen); unchanged {
+	if unchanged, _ := g.Machine.ValidateReadSet(&seen); unchanged {
 		t.Error("an optimistic read from before the spread is valid")
 	}
 }
@@ -160,7 +160,7 @@ func TestSpreadAwaitsPrepared(t *testing.T) {
 		return results[0].Txn.State
 	}
 	reader := txn.ID(c.RequestID())
-	propose(fsm.Txn{ID: reader, Prepare: &fsm.Prepare{Home: 1, Deadline: hlc.Max, Part: txn.Part{Reads: []txn.Read{{Collection: entries, ID: "a"}}}}})
+	propose(fsm.Txn{ID: reader, Prepare: &fsm.Prepare{CoordinatorPartition: 1, Deadline: hlc.Max, Part: txn.Part{Reads: []txn.Read{{Collection: entries, ID: "a"}}}}})
 	c.watch()
 	c.ReconcileIndexes(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*buildPoll+time.Millisecond)
@@ -173,7 +173,7 @@ func TestSpreadAwaitsPrepared(t *testing.T) {
 		t.Error("the spread still waits:", err)
 	}
 	put := txn.Write{Collection: entries, ID: "a", Ops: []txn.Op{{Op: api.OpPut, Body: unique.Body("a")}}}
-	if vote := propose(fsm.Txn{ID: txn.ID(c.RequestID()), Prepare: &fsm.Prepare{Home: 1, Part: txn.Part{Writes: []txn.Write{put}}}}); vote != txn.Refused {
+	if vote := propose(fsm.Txn{ID: txn.ID(c.RequestID()), Prepare: &fsm.Prepare{CoordinatorPartition: 1, Part: txn.Part{Writes: []txn.Write{put}}}}); vote != txn.VotedNo {
 		t.Errorf("an entry of the previous phase is %v", vote)
 	}
 }
