@@ -18,7 +18,7 @@ import (
 // been. A rejection by the state machine is in the Result; see Result.Err. There, CodeUnavailable means that no
 // attempt has taken effect, and that a retry may succeed.
 func (s *Service) Propose(ctx context.Context, c Command) (*Result, error) {
-	if c.By == "" {
+	if c.By == "" && c.CloseJournal == nil { // readers close the journal, which changes nothing to audit
 		c.By, c.At = audit.Of(ctx)
 	}
 	if c.creates() && s.View().Level >= Level5 {

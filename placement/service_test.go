@@ -14,6 +14,7 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/fsm/vfs"
 )
 
@@ -499,6 +500,25 @@ func TestLookup(t *testing.T) {
 	}
 	if _, _, err := n.services["n3"].Lookup(t.Context(), "_x"); !errors.As(err, &refusal) || refusal.Code != api.CodeBadCollection {
 		t.Errorf("%v", err)
+	}
+}
+
+func TestClosingTheJournalIsNotAudited(t *testing.T) {
+	n := newTestNet(t, 1, 0)
+	s := n.services["n1"]
+	n.propose("n1", Command{UpsertNode: &UpsertNode{Node: Node{ID: "n1", Incarnation: "i", Level: Level2}}})
+	n.propose("n1", Command{Raise: &Raise{To: Level2}})
+	ctx := audit.With(t.Context(), audit.NewBy("ada", "", "idb"), 1)
+	for _, c := range []Command{
+		{CloseJournal: &CloseJournal{To: 100}},
+		{CreateCollection: &CreateCollection{Request: api.RequestID{Time: 1}, Name: "users"}},
+	} {
+		if result, err := s.Propose(ctx, c); err != nil || result.Err() != nil {
+			t.Fatal(result, err)
+		}
+	}
+	if records := s.machine.Load().Audit(0, 1<<20).Last; records != 1 {
+		t.Errorf("%d audit records, want that of the creation", records)
 	}
 }
 
