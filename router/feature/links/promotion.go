@@ -185,10 +185,15 @@ func (s *Service) noteReturn(ctx context.Context, cluster string) error {
 	if link == nil || err != nil {
 		return err
 	}
-	return s.node.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
+	err = s.node.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
 		_, err := tx.Write(ctx, api.LinkRecords, writeOf(linkPrefix(link)+"returned", encode(&returnRecord{pull.PromotedAt})))
 		return err
 	})
+	if err == nil {
+		// The former primary has its own lease by now. After an error, the one for its return expires.
+		_ = s.changeLease(ctx, link, 0, 0)
+	}
+	return err
 }
 
 // join begins the link. The writes that the source lacks are kept aside first. Without any, a former primary has

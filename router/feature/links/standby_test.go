@@ -180,6 +180,10 @@ func TestSwitchoverCopiesNothing(t *testing.T) {
 			if peers := primary.do(api.LinksRequest{}).Peers; len(peers) > 0 || standby.status(primary).State != api.LinkPromoted {
 				t.Errorf("the link has not ended: %+v, %+v", peers, standby.status(primary))
 			}
+			// Only the new link retains history. A forgotten lease would expire, and be reported as lost history.
+			if live, _ := standby.Leases(); live != len(standby.Groups) {
+				t.Errorf("switchover %d: %d leases in %d groups", i, live, len(standby.Groups))
+			}
 		}
 	})
 }
