@@ -70,6 +70,26 @@ func (e *Exporter) checkNames(ctx context.Context, exported func(name string) bo
 	return exit.With(exit.Incomplete, fmt.Errorf("%s: %s (restore a backup with --at)", strings.Join(changed, ", "), text))
 }
 
+// ignoredByMongoDB names the rules and indexes of a collection that MongoDB has no equivalent for.
+func ignoredByMongoDB(d *api.Descriptor) (names []string) {
+	for _, p := range d.Policies {
+		switch {
+		case p.Kind == api.PolicySchema && !isMongoValidator(p.Body):
+			names = append(names, "JSON Schema")
+		case p.Kind == api.PolicyReferences:
+			names = append(names, "references")
+		case p.Kind == api.PolicyAccess:
+			names = append(names, "access policy")
+		}
+	}
+	for _, x := range d.Indexes {
+		if x.Failed == "" && x.Spec.Name != api.CollatedIDIndex && !catalog.IsListed(&x.Spec) {
+			names = append(names, "index "+x.Spec.Name)
+		}
+	}
+	return names
+}
+
 // writeMetadata writes a collection's definition next to its data file, where mongorestore and idb import look for
 // it. A pipe or a device gets none.
 func (e *exportRun) writeMetadata(ctx context.Context, path string, d *api.Descriptor) error {
@@ -119,6 +139,10 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, d *api.Descr
 	}
 	if e.Format == FormatBSON && d.Policy(api.PolicyTimeSeries) != nil {
 		e.report("%s: warning: mongorestore restores this time series as an ordinary collection", collection)
+	}
+	if ignored := ignoredByMongoDB(d); e.Format == FormatBSON && len(ignored) > 0 {
+		e.report("%s: warning: mongorestore omits its %s, which only idb import restores",
+			collection, strings.Join(ignored, ", "))
 	}
 	name := metadataPath(path)
 	if strings.HasSuffix(path, ".gz") {

@@ -120,6 +120,17 @@ func TestExportWarnsOfTimeSeries(t *testing.T) {
 	if _, err := db.Collection("series").SetPolicy(t.Context(), policy); err != nil {
 		t.Fatal(err)
 	}
+	schema, err := doc.FromJSON([]byte(`{"jsonSchema":{"required":["n"]}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := db.Collection("checked").Put(t.Context(), "a", map[string]int{"n": 1}); err != nil {
+		t.Fatal(err)
+	}
+	policy = api.PolicyChange{Kind: api.PolicySchema, Body: schema}
+	if _, err := db.Collection("checked").SetPolicy(t.Context(), policy); err != nil {
+		t.Fatal(err)
+	}
 	for _, c := range []struct {
 		collection, format string
 		warns              bool
@@ -127,6 +138,8 @@ func TestExportWarnsOfTimeSeries(t *testing.T) {
 		{"series", FormatBSON, true},
 		{"series", FormatLines, false},
 		{"plain", FormatBSON, false},
+		{"checked", FormatBSON, true},
+		{"checked", FormatLines, false},
 	} {
 		var messages strings.Builder
 		e := Exporter{Console: Console{Err: &messages}, DB: db, Format: c.format}
