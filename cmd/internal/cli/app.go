@@ -35,6 +35,7 @@ type Process struct {
 	Dial certs.Dialer
 
 	password string    // of IDB_USER, once it is known; a shell's commands have it from the shell
+	addrFlag string    // the value of --addr; a shell's commands have it from the shell
 	keyboard io.Reader // where a shell's commands, whose In is empty, get answers to their questions
 
 	tx *client.Tx // the shell's open transaction, in which a query runs; nil: none
@@ -110,6 +111,11 @@ func (a *app) run(ctx context.Context) error {
 	}
 	if err := checkWords(l); err != nil {
 		return suggestBackupRestore(l, err)
+	}
+	for _, flag := range l.flags {
+		if addr, ok := strings.CutPrefix(flag, "--addr="); ok {
+			a.addrFlag = addr
+		}
 	}
 	return root.RunContext(ctx, l.argv())
 }
@@ -375,8 +381,8 @@ func (a *app) connect(ctx context.Context, addr string, opts ...client.Option) (
 		return nil, exit.Usagef("a password or token does not belong in an address, where others can see it: " +
 			"use password_file or token_file")
 	}
-	opts = append(opts, a.transport()...)
-	user, err := a.login()
+	opts = append(opts, a.transport(addr)...)
+	user, err := a.login(addr)
 	if err != nil {
 		return nil, err
 	}
@@ -391,25 +397,29 @@ func (a *app) connect(ctx context.Context, addr string, opts ...client.Option) (
 }
 
 // transport returns the connection options that do not depend on the user.
-func (a *app) transport() []client.Option {
+func (a *app) transport(addr string) []client.Option {
 	opts := []client.Option{client.WithName(ownName)}
 	if a.Dial != nil {
 		opts = append(opts, client.WithDialer(a.Dial))
 	}
-	if f := a.certificates(); !f.None() {
+	if f := a.certificates(addr); !f.None() {
 		opts = append(opts, client.WithTLS(f))
 	}
 	return opts
 }
 
 // certificates are those that nodes take from the environment too.
-func (a *app) certificates() certs.Files {
-	return certs.Files{CA: a.getenv("IDB_TLS_CA"), Cert: a.getenv("IDB_TLS_CERT"), Key: a.getenv("IDB_TLS_KEY")}
+func (a *app) certificates(addr string) certs.Files {
+	return certs.Files{
+		CA:   a.clientSetting(addr, "IDB_TLS_CA"),
+		Cert: a.clientSetting(addr, "IDB_TLS_CERT"),
+		Key:  a.clientSetting(addr, "IDB_TLS_KEY"),
+	}
 }
 
 // dialer connects as connect does, to one node.
 func (a *app) dialer() (certs.Dialer, error) {
-	f := a.certificates()
+	f := a.certificates(a.addrFlag)
 	if f.None() {
 		return certs.TCP, nil
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -154,7 +155,11 @@ func unknownFlag(l line, shown, name string) error {
 			}
 		}
 	}
-	if best := display.Nearest(name, names); best != "" {
+	best := display.Nearest(name, names)
+	if name == "filter" && slices.Contains(names, "where") {
+		best = "where"
+	}
+	if best != "" {
 		return exit.Usagef("%s: unknown flag %s, did you mean --%s? (see %s --help; put arguments that start with - after --)", l.name(), shown, best, l.name())
 	}
 	return exit.Usagef("%s: unknown flag %s (see %s --help; put arguments that start with - after --)", l.name(), shown, l.name())
@@ -167,10 +172,7 @@ func unknownCommand(l line) error {
 			names = append(names, c.Name)
 		}
 	}
-	best := display.Nearest(l.words[0], names)
-	if command, ok := suggestions[l.words[0]]; ok && len(l.path) == 0 {
-		best = command
-	}
+	best := cmp.Or(nearestMeaning(l, l.words[0]), display.Nearest(l.words[0], names))
 	if best != "" {
 		return exit.Usagef("%s: unknown command %q, did you mean %s %s? (see %s --help)", l.name(), l.words[0], l.name(), best, l.name())
 	}

@@ -308,7 +308,7 @@ func (a *app) ownSecrets() (all []finding) {
 
 // openPorts connects to every node as a stranger would.
 func (a *app) openPorts(ctx context.Context, nodes []api.NodeInfo) (all []finding) {
-	store, err := certs.Open(a.certificates())
+	store, err := certs.Open(a.certificates(a.addrFlag))
 	if err != nil {
 		return []finding{{What: err.Error()}}
 	}

@@ -62,7 +62,7 @@ func (a *app) logIn(c *cli.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(c.Context, limit)
 	defer cancel()
-	cluster, providers, err := client.LoginProviders(ctx, addr, a.transport()...)
+	cluster, providers, err := client.LoginProviders(ctx, addr, a.transport(addr)...)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (a *app) logIn(c *cli.Context) error {
 	ctx, cancel = context.WithTimeout(c.Context, limit)
 	defer cancel()
 	token := client.WithToken(func(context.Context) (string, error) { return s.Token, nil })
-	db, err := client.Dial(ctx, addr, append(a.transport(), client.WithCluster(cluster), token)...)
+	db, err := client.Dial(ctx, addr, append(a.transport(addr), client.WithCluster(cluster), token)...)
 	if err != nil {
 		return err
 	}

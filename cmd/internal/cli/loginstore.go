@@ -71,7 +71,7 @@ func (a *app) endpoints(addr string) (hosts []string, trust string, usable bool)
 	hasCredentials := strings.Contains(list, "@") || options.Has("token_file") || options.Has("token")
 	usable = err == nil && !hasCredentials && a.getenv("IDB_USER")+a.getenv("IDB_TOKEN_FILE") == ""
 	last := func(name string) string { return cmp.Or(options[name][max(len(options[name])-1, 0):]...) }
-	files := a.certificates()
+	files := a.certificates(addr)
 	encrypted, _ := strconv.ParseBool(last("tls"))
 	if files.None() {
 		files = certs.Files{CA: last("tls_ca"), Cert: last("tls_cert")}

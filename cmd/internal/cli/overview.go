@@ -23,9 +23,10 @@ var overview = []struct{ title, commands, note string }{
 }
 
 const whichDiagnosis = `
-  Run doctor after you set up or reconfigure a cluster, and insights when an application is
-  slow. Run check if you suspect damaged data, as after a disk failure. Run verify, which
-  generates load, before you trust new hardware or a new version. report is for an auditor.
+  Run doctor after you set up or reconfigure a cluster. If an application is slow, run query
+  top and index advise, and then insights for hot documents and conflicts. Run check, which
+  reads all data, if you suspect damage. Run verify, which generates load, before you trust
+  new hardware or a new version. report is for an auditor.
 `
 
 // writeOverview lists the top-level commands by task.

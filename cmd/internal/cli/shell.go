@@ -70,7 +70,7 @@ func (a *app) shell(c *cli.Context) error {
 	s := &shell{app: a, addr: a.addr(c), screen: a.Out, fields: map[string][]string{}}
 	defer s.end(c.Context)
 	if _, ok := display.Terminal(a.In); ok {
-		if _, err := a.login(); err != nil { // commands have no terminal to ask for the password
+		if _, err := a.login(s.addr); err != nil { // commands have no terminal to ask for the password
 			return err
 		}
 		return s.talk(c.Context)

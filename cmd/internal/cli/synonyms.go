@@ -36,6 +36,21 @@ var suggestions = map[string]string{
 	"serve":  "node",
 	"server": "node",
 	"dump":   "backup create",
+
+	"explain": "find --explain",
+}
+
+// nearestMeaning returns the command that a word most likely means below a command, whatever its spelling, or "".
+func nearestMeaning(l line, word string) string {
+	switch {
+	case len(l.path) == 0:
+		return suggestions[word]
+	case word == "delete" && l.cmd.Command("drop") != nil:
+		return l.cmd.Command("drop").Name
+	case l.name() == "idb user" && (word == "grant" || word == "revoke"):
+		return "roles"
+	}
+	return ""
 }
 
 // suggestBackupRestore extends a usage error of idb restore that has at most one argument, as a backup folder is.

@@ -314,11 +314,11 @@ func (a *app) askPassword(question string) (string, error) {
 }
 
 // login is who the commands log in as; nil: nobody.
-func (a *app) login() (client.Option, error) {
-	if file := a.getenv("IDB_TOKEN_FILE"); file != "" {
+func (a *app) login(addr string) (client.Option, error) {
+	if file := a.clientSetting(addr, "IDB_TOKEN_FILE"); file != "" {
 		return client.WithToken(func(context.Context) (string, error) { return a.readSecret("token", file) }), nil
 	}
-	user := a.getenv("IDB_USER")
+	user := a.clientSetting(addr, "IDB_USER")
 	if user == "" {
 		return nil, nil
 	}
