@@ -119,9 +119,8 @@ rolling: ## a rolling upgrade and rollback under load, with the latest release (
 	@bash scripts/rolling.sh
 
 .PHONY: package
-package: ## dist/: a static program, tested packages for Debian and Red Hat, and the wheel, npm tarball and crate
+package: ## dist/: the binaries, packages, image and SDKs of a release, with checksums (MACOS=0: without macOS)
 	@bash scripts/package/package.sh
-	@bash scripts/sdks.sh package
 
 ##@ SDKs and plugins
 

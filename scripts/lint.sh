@@ -24,6 +24,7 @@ fi
 
 need_package shellcheck shellcheck
 shellcheck --external-sources .ci/run scripts/{lint,parts,prerequisites,starters,test-parts,bench-parts}.sh
+shellcheck --external-sources scripts/package/{*.sh,npm-launcher}
 shellcheck cmd/internal/starter/templates/{list/db/setup,fastapi/dev}.sh
 need_package actionlint actionlint
 actionlint

@@ -77,15 +77,19 @@ need_wasm_target() {
     rustup target add $target || conda_install rust rust rust-std-$target
 }
 
-# need_chromium installs Debian's Chromium, unless there is one or CHROMIUM names one.
-need_chromium() {
+# need_debian PROGRAM PACKAGE… installs Debian's packages, unless the program is there.
+need_debian() {
     local sudo=()
-    [ -z "${CHROMIUM:-}" ] || return 0
-    ! command -v chromium >/dev/null || return 0
-    need apt-get
+    ! command -v "$1" >/dev/null || return 0
+    command -v apt-get >/dev/null || need "$1" || return
     [ "$(id -u)" = 0 ] || sudo=(sudo -n)
     "${sudo[@]}" apt-get update -qq
-    "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium fonts-dejavu-core
+    "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${@:2}"
+}
+
+# need_chromium installs Debian's Chromium, unless there is one or CHROMIUM names one.
+need_chromium() {
+    [ -n "${CHROMIUM:-}" ] || need_debian chromium chromium fonts-dejavu-core
 }
 
 # checkout NAME REPOSITORY REVISION checks a revision out once, and prints its directory.

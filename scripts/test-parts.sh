@@ -314,8 +314,18 @@ part_mcp() {
 # idb ask with a small model on a real llama.cpp server
 part_ask() { bash scripts/assistants.sh ask; }
 
-# the packages for Debian, Red Hat, PyPI, npm and crates.io
-part_packages() { make package; }
+# each Linux package runs the README's tour, and amd64 and arm64 share data; needs root and amd64
+part_packages() {
+    make package MACOS=0
+    bash scripts/package/test-install.sh
+    bash scripts/package/test-arm64.sh
+}
+
+# a second clone builds the same files of a release, including those for macOS
+part_reproducible() {
+    make package
+    bash scripts/package/test-reproducible.sh
+}
 
 # the deployment files with Helm and systemd, and the tests of the comparison tool; needs root
 part_deploy() {

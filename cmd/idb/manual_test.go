@@ -4,6 +4,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -21,7 +22,8 @@ import (
 // TestManual executes the commands and the Python and JavaScript examples of the README and the
 // manual, and compares their output with what the page shows. Each page has its own shell, working
 // directory and network namespace, so it can use the documented ports. CONTRIBUTING.md describes
-// the comments with which a page controls this test.
+// the comments with which a page controls this test. IDB_TEST_BINARY names another idb to run, such
+// as an installed package's.
 func TestManual(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts clusters")
@@ -108,6 +110,7 @@ func openTerminal(t *testing.T, root string) *terminal {
 	if err != nil {
 		t.Fatal(err)
 	}
+	idb := cmp.Or(os.Getenv("IDB_TEST_BINARY"), self)
 	cmd := exec.Command("bash", "--noprofile", "--norc")
 	cmd.Dir = term.dir
 	for _, e := range os.Environ() {
@@ -115,7 +118,7 @@ func openTerminal(t *testing.T, root string) *terminal {
 			cmd.Env = append(cmd.Env, e)
 		}
 	}
-	cmd.Env = append(cmd.Env, runsMain+"=1", "PROGRAM="+self, "ROOT="+root, "DRIVERS="+term.drivers, "MONGOD="+os.Getenv("IDB_TEST_MONGOD"))
+	cmd.Env = append(cmd.Env, runsMain+"=1", "PROGRAM="+idb, "ROOT="+root, "DRIVERS="+term.drivers, "MONGOD="+os.Getenv("IDB_TEST_MONGOD"))
 	stdin, in, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

@@ -16,6 +16,7 @@ RUN mkdir -p /data /image/etc/ssl/certs && cp /etc/ssl/certs/ca-certificates.crt
 # Restores, exports and idb dev write temporary files.
 RUN mkdir -m 1777 /image/tmp
 
+# make package runs only this stage, and supplies /image and /data itself.
 FROM scratch
 COPY --from=build /image /
 COPY --from=build --chown=10001:10001 /data /data
