@@ -317,8 +317,8 @@ func (p *Placement) Propose(ctx context.Context, data []byte) (any, error) {
 			"the disk of node %s, which leads the placement group, is full up to its reserve: collections and indexes can be dropped, and nothing else changed (free space, then retry)", p.host.cfg.NodeID)}
 	}
 	type outcome struct {
-		answer any
-		err    error
+		response any
+		err      error
 	}
 	done := make(chan outcome, 1)
 	// propose blocks on raft's main loop, which a slow disk may delay.
@@ -332,10 +332,10 @@ func (p *Placement) Propose(ctx context.Context, data []byte) (any, error) {
 		switch {
 		case o.err != nil:
 			return nil, p.proposalError(o.err)
-		case o.answer == errStaleTerm:
+		case o.response == errStaleTerm:
 			return nil, p.notLeader()
 		}
-		if r, ok := o.answer.(*placement.Result); ok {
+		if r, ok := o.response.(*placement.Result); ok {
 			return r, nil
 		}
 		return nil, ErrOutcomeUnknown // the replica has halted

@@ -285,12 +285,12 @@ func (x *execution) planWithIndexes() error {
 		}
 	}
 	if a.Pick == 0 {
-		var lesson uint64
-		x.shape, lesson = q.shapes(x.filter)
+		var feedbackShape uint64
+		x.shape, feedbackShape = q.shapes(x.filter)
 		x.cache, x.documents = x.storage.Plans(), question.Documents
 		question.Collection = uint32(q.In.Collection)
 		x.Plan = x.cache.Choose(x.shape, question, indexes)
-		x.applyFeedback(lesson, &question, indexes)
+		x.applyFeedback(feedbackShape, &question, indexes)
 	} else if all := plan.Plans(question, indexes); len(all) > 0 {
 		x.Plan, x.forced = all[a.Pick%uint64(len(all))], true
 	}
@@ -364,7 +364,7 @@ func (x *execution) estimatePrefix(docs uint64) (n uint64, err error) {
 // shapes returns a hash that is equal for queries with the same static plan, and one for those that learn
 // together. The second omits what differs between the rounds of a query, and between an optimistic read
 // and its repetition at a snapshot.
-func (q *Request) shapes(filter *query.Filter) (static, lesson uint64) {
+func (q *Request) shapes(filter *query.Filter) (static, feedbackShape uint64) {
 	a := &q.Access
 	h := xxhash.New()
 	_, _ = h.WriteString(query.Shape(filter.Raw()))
@@ -393,9 +393,9 @@ func (q *Request) shapes(filter *query.Filter) (static, lesson uint64) {
 	for _, n := range a.Indexes {
 		_, _ = h.Write([]byte{byte(n), byte(n >> 8)})
 	}
-	lesson = h.Sum64()
+	feedbackShape = h.Sum64()
 	magnitude := uint64(bits.Len(uint(q.First)) / 3)
-	return lesson ^ (magnitude<<2 | uint64(packFlags(q.After != "", q.inTransaction()))), lesson
+	return feedbackShape ^ (magnitude<<2 | uint64(packFlags(q.After != "", q.inTransaction()))), feedbackShape
 }
 
 // report completes the result with the plan and its cost, and informs the plan cache.

@@ -114,8 +114,8 @@ func (q *Request) boundsIDs() (bounded, above bool) {
 		return false, false
 	}
 	all := []idRange{{"", "\xff"}}
-	ask, _ := q.Filter.Predicate()
-	ranges := narrowIDs(all, &ask)
+	pred, _ := q.Filter.Predicate()
+	ranges := narrowIDs(all, &pred)
 	if len(ranges) == 0 {
 		return true, true
 	}
@@ -172,12 +172,12 @@ func idsBetween(first, last string, reverse bool) []idRange {
 func (s *sortedScan) readByID(ctx context.Context) error {
 	q, out := s.q, s.out
 	out.Truncated = q.Until.ID != ""
-	ask, _ := q.Filter.Predicate()
+	pred, _ := q.Filter.Predicate()
 	if s.outgrowsOptimistic() {
 		return fsm.ErrReadTooLarge
 	}
 	more := true
-	for _, r := range narrowIDs(idsBetween(q.Past.ID, q.Until.ID, s.Reverse), &ask) {
+	for _, r := range narrowIDs(idsBetween(q.Past.ID, q.Until.ID, s.Reverse), &pred) {
 		r, stop, err := s.scanWindows(ctx, r, s.Reverse)
 		if err != nil {
 			return err

@@ -109,9 +109,9 @@ func (x *execution) scanCollection(ctx context.Context) error {
 	if !x.useScanCache() { // after an index scan that was abandoned
 		return nil
 	}
-	ask, _ := x.q.Filter.Predicate()
+	pred, _ := x.q.Filter.Predicate()
 	more := true
-	for _, ids := range narrowIDs([]idRange{{x.q.After, "\xff"}}, &ask) {
+	for _, ids := range narrowIDs([]idRange{{x.q.After, "\xff"}}, &pred) {
 		if x.q.Sort == nil {
 			var err error
 			if ids, x.out.More, err = x.scanWindows(ctx, ids, false); err != nil || x.out.More {

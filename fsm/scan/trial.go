@@ -48,14 +48,14 @@ func (x *execution) teaches() bool {
 
 // runLearning is run, with a probe before it and a trial after it if they are due.
 func (x *execution) runLearning(ctx context.Context) error {
-	hasLesson := x.choice.HasFeedback()
-	if hasLesson && x.probe(ctx) {
+	hasFeedback := x.choice.HasFeedback()
+	if hasFeedback && x.probe(ctx) {
 		return nil
 	}
 	if err := x.run(ctx); err != nil {
 		return err
 	}
-	if !hasLesson && !x.out.More && x.work() < plan.Learning.Costly {
+	if !hasFeedback && !x.out.More && x.work() < plan.Learning.Costly {
 		return nil
 	}
 	if x.q.Optimistic && x.progress() < 1 {

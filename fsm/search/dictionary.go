@@ -256,10 +256,10 @@ func (m *matcher) distance(word, dst []byte) (edits int, next []byte) {
 
 // appendCloser appends the least character above rest that can do better at position i: a nearby one of want.
 func (m *matcher) appendCloser(dst []byte, i int, rest []byte) []byte {
-	var room [2][utf8.UTFMax]byte
-	best := append(room[0][:0], 0xff)
+	var buffers [2][utf8.UTFMax]byte
+	best := append(buffers[0][:0], 0xff)
 	for _, w := range m.want[min(len(m.want), max(0, i-m.limit-1)):min(len(m.want), i+m.limit+1)] {
-		if other := utf8.AppendRune(room[1][:0], w); bytes.Compare(other, rest) > 0 && bytes.Compare(other, best) < 0 {
+		if other := utf8.AppendRune(buffers[1][:0], w); bytes.Compare(other, rest) > 0 && bytes.Compare(other, best) < 0 {
 			best = append(best[:0], other...)
 		}
 	}

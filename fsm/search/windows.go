@@ -43,8 +43,8 @@ const maxWindowLeaves = 1024
 // bandWidth is the share of a window's bound that one band of a single list covers.
 const bandWidth = 0.15
 
-// roundingRoom makes a sum of 32-bit numbers a bound of the exact one.
-const roundingRoom = 1.0002
+// roundingMargin makes a sum of 32-bit numbers a bound of the exact one.
+const roundingMargin = 1.0002
 
 // leafList is a posting list of a leaf, for one search.
 type leafList struct {
@@ -121,7 +121,7 @@ func (w *windowSearch) weigh() (weights []float64) {
 		c.shares[i] = large
 		score, _ := w.root(c)
 		c.shares[i] = 0
-		weights = append(weights, score/large*roundingRoom)
+		weights = append(weights, score/large*roundingMargin)
 	}
 	return weights
 }
@@ -149,7 +149,7 @@ func (w *windowSearch) floor() float64 {
 	if !w.isSecondPass {
 		floor = max(floor, w.best.last.Score)
 	}
-	floor -= w.base * roundingRoom
+	floor -= w.base * roundingMargin
 	if mutant.On(mutant.SearchSkipsTooMuch) {
 		floor *= 2
 	}

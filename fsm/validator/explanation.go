@@ -24,7 +24,7 @@ type explanation struct {
 	ctx         context.Context
 	whole       doc.Raw // the document with its _id
 	perLocation map[string]int
-	room        int // for values in errInfo
+	bytesLeft   int // for values in errInfo
 	truncated   bool
 }
 
@@ -49,10 +49,10 @@ func fields(pairs ...any) (d doc.Ordered) {
 
 // with adds a value of the document or the schema to a part of errInfo, if it exists and fits.
 func (x *explanation) with(d doc.Ordered, name string, v doc.Raw) doc.Ordered {
-	if len(v) > x.room {
+	if len(v) > x.bytesLeft {
 		x.truncated = true
 	} else if v != nil {
-		d, x.room = append(d, doc.E{Name: name, Value: v}), x.room-len(v)
+		d, x.bytesLeft = append(d, doc.E{Name: name, Value: v}), x.bytesLeft-len(v)
 	}
 	return d
 }

@@ -274,9 +274,9 @@ func (p *Peers) serveHeartbeats(ctx context.Context, from *peerInfo, body []byte
 	ctx, cancel := context.WithTimeout(ctx, heartbeatWait)
 	defer cancel()
 	type given struct {
-		t      *RaftTransport // nil: the group has no replica here
-		rpc    raft.RPC
-		answer <-chan raft.RPCResponse // nil: raft has not accepted the heartbeat
+		t        *RaftTransport // nil: the group has no replica here
+		rpc      raft.RPC
+		response <-chan raft.RPCResponse // nil: raft has not accepted the heartbeat
 	}
 	gs := make([]given, len(bs))
 	p.mu.RLock()
@@ -287,21 +287,21 @@ func (p *Peers) serveHeartbeats(ctx context.Context, from *peerInfo, body []byte
 	// Submit to the idle main loops first, so that the busy ones do not delay them.
 	for i := range gs {
 		if g := &gs[i]; g.t != nil {
-			g.rpc, g.answer = g.t.trySubmit(raft.RPC{Command: &raft.AppendEntriesRequest{RPCHeader: header(g.t.idOf(from)), Term: bs[i].term}})
+			g.rpc, g.response = g.t.trySubmit(raft.RPC{Command: &raft.AppendEntriesRequest{RPCHeader: header(g.t.idOf(from)), Term: bs[i].term}})
 		}
 	}
 	for i := range gs {
-		if g := &gs[i]; g.t != nil && g.answer == nil {
-			g.answer, _ = g.t.submit(ctx, g.rpc)
+		if g := &gs[i]; g.t != nil && g.response == nil {
+			g.response, _ = g.t.submit(ctx, g.rpc)
 		}
 	}
 	as := make([]heartbeatResponse, len(bs))
 	for i := range gs {
 		g := &gs[i]
-		if g.answer == nil {
+		if g.response == nil {
 			continue
 		}
-		resp, err := g.t.awaitResponse(ctx, g.answer)
+		resp, err := g.t.awaitResponse(ctx, g.response)
 		r, ok := resp.(*raft.AppendEntriesResponse)
 		if err != nil || !ok {
 			continue
