@@ -43,8 +43,8 @@ type indexPart struct {
 	partition placement.PartitionID
 }
 
-// entryFaults checks that the document of a live entry has the entry's key. A document may have any number of keys in
-// an index of a configured kind, so such an entry is only counted in live.
+// entryFaults checks that the document of a live entry has the entry's key. If documents can have many keys,
+// that would take time quadratic in their number, so the entry is only counted in live.
 func (r *checkRun) entryFaults(e *mvcc.Entry, live map[indexPart]int) error {
 	c, x := r.view.indexed(e.Index)
 	if x == nil {
@@ -61,7 +61,7 @@ func (r *checkRun) entryFaults(e *mvcc.Entry, live map[indexPart]int) error {
 	if e.Deleted {
 		return nil
 	}
-	if x.Configured() {
+	if x.Configured() || x.traits&index.Multikey != 0 {
 		live[indexPart{e.Index, e.Partition}]++
 		return nil
 	}

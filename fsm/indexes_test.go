@@ -490,6 +490,36 @@ func TestSurveyFindsWrongIndex(t *testing.T) {
 	}
 }
 
+// The entries of a multikey index are counted, and compared with their documents only if there are too many.
+func TestCheckOfMultikeyIndex(t *testing.T) {
+	r := newReplica(t, nil)
+	found := surveys(r)
+	apply := func(commands ...Command) {
+		r.mustApply(mustEntry(t, r.Applied()+1, commands...))
+		r.runSurveys()
+	}
+	apply(Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{0}}}, Command{Raise: &Raise{To: placement.Level2}})
+	item := api.WriteItem{RequestID: request(10, 1), Op: api.OpPut, ID: "a", Body: body(t, `{"n":[3,4,5]}`)}
+	apply(Command{Time: 9, Write: &Write{Epoch: 1, Collection: 1, Item: item}})
+	indexes := []IndexDefinition{{ID: 7, Spec: workIndexes[0]}}
+	apply(Command{SetIndexes: &SetIndexes{Collection: 1, At: 1, Indexes: indexes}})
+	apply(Command{BuildIndex: r.NextBuild()})
+	apply(Command{Mark: &Mark{ID: [16]byte{1}, State: true, To: 9}})
+	if f := (*found)[0]; f.FaultsFound != 0 {
+		t.Fatalf("a correct index: %+v", f.Faults)
+	}
+	b := r.engine.NewBatch(0)
+	key := doc.AppendOrderedKey(nil, doc.AppendInt(nil, 6))
+	surplus := mvcc.AppendTime(mvcc.AppendEntry(nil, testGroup, 7, key, 0, "a"), 9)
+	if err := errors.Join(b.Set(surplus, mvcc.AppendEntryValue(nil, key, false, nil)), b.Commit(0), b.Close()); err != nil {
+		t.Fatal(err)
+	}
+	apply(Command{Mark: &Mark{ID: [16]byte{2}, State: true, To: 9}})
+	if f := (*found)[1].Faults; len(f) != 1 || f[0].ID != "a" || !strings.Contains(f[0].Text, "key 20c10c") {
+		t.Errorf("a surplus entry: %+v", f)
+	}
+}
+
 // TestBuildStepsAreSmall: a step ends when the entries that it makes are many bytes, also if the
 // documents are few.
 func TestBuildStepsAreSmall(t *testing.T) {
