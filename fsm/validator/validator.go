@@ -158,7 +158,13 @@ func (v *Validator) instance(id string, body doc.Raw) doc.Raw {
 
 // Explain returns why a document is not Valid. The only error is the context's.
 func (v *Validator) Explain(ctx context.Context, id string, body doc.Raw) (*api.Validation, error) {
-	x := &explanation{ctx: ctx, Validation: api.Validation{ID: id}, whole: doc.AppendForeign(nil, id, body), perLocation: map[string]int{}, bytesLeft: maxInfoBytes}
+	x := &explanation{
+		ctx:         ctx,
+		Validation:  api.Validation{ID: id},
+		whole:       doc.AppendForeign(nil, id, body),
+		perLocation: map[string]int{},
+		bytesLeft:   maxInfoBytes,
+	}
 	var details doc.Ordered
 	var err error
 	if v.schema != nil {
