@@ -518,6 +518,28 @@ func TestCheckOfMultikeyIndex(t *testing.T) {
 	if f := (*found)[1].Faults; len(f) != 1 || f[0].ID != "a" || !strings.Contains(f[0].Text, "key 20c10c") {
 		t.Errorf("a surplus entry: %+v", f)
 	}
+
+	// Reading the document for each entry would take quadratic time, and would report this entry at once.
+	var check *ConsistencyCheck
+	r.onMark = func(_ uint64, _ Mark, pin func() (*ConsistencyCheck, error)) {
+		var err error
+		if check, err = pin(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	apply(Command{Mark: &Mark{ID: [16]byte{3}, State: true, To: 9}})
+	entry, err := mvcc.DecodeEntry(surplus[groupBytes:], mvcc.AppendEntryValue(nil, key, false, nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	run := checkRun{ConsistencyCheck: check, out: &Findings{}}
+	live := map[indexPart]int{}
+	if err := errors.Join(run.entryFaults(&entry, live), check.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if counted := live[indexPart{7, 0}]; counted != 1 || run.out.FaultsFound != 0 {
+		t.Errorf("the entry was counted %d times, with faults %+v", counted, run.out.Faults)
+	}
 }
 
 // TestBuildStepsAreSmall: a step ends when the entries that it makes are many bytes, also if the
