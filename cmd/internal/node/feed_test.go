@@ -69,6 +69,10 @@ func TestFeed(t *testing.T) {
 		func() error { _, err := users.Put(ctx, "ada", client.D{"age": 18}); return err },
 		func() error {
 			return db.Transact(ctx, func(tx *client.Tx) error {
+				// The read orders the transaction between the writes of ada. Unrelated writes have no fixed order.
+				if _, err := tx.Collection("users").Get(ctx, "ada"); err != nil {
+					return err
+				}
 				for _, id := range []string{"a", "b", "c", "d"} {
 					if err := tx.Collection("users").Put(id, client.D{"age": 20}); err != nil {
 						return err
