@@ -33,7 +33,7 @@ type Store interface {
 }
 
 // ErrInUse: another process is creating or expiring backups here.
-var ErrInUse = errors.New("the destination is locked by another idb backup command")
+var ErrInUse = errors.New("the destination is locked by another idb backup command, or by a scheduled backup")
 
 // Dir is a Store in a folder of this machine.
 type Dir struct {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
@@ -194,5 +195,26 @@ func TestBackupRefuses(t *testing.T) {
 		if code != x.code || !strings.Contains(out+errOut, x.says) {
 			t.Errorf("idb %s: exit code %d, want %d and %q\n%s%s", x.line, code, x.code, x.says, out, errOut)
 		}
+	}
+}
+
+// A schedule takes the destination's lock too, so the error must not blame only a command.
+func TestBackupOfLockedDestination(t *testing.T) {
+	t.Parallel()
+	_, addr := devCluster(t)
+	folder := t.TempDir()
+	_, unlock, err := backup.OpenDir(folder).Lock(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = "the destination is locked by another idb backup command, or by a scheduled backup"
+	for _, args := range [][]string{{"backup", "create", folder}, {"backup", "expire", folder, "--before", "1h"}} {
+		code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr}, args...)
+		if code != exit.Conflict || !strings.Contains(errOut, want) {
+			t.Errorf("idb %s: exit code %d\n%s", strings.Join(args, " "), code, errOut)
+		}
+	}
+	if err := unlock(); err != nil {
+		t.Fatal(err)
 	}
 }
