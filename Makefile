@@ -204,10 +204,10 @@ starters-test: build sdk-packages $(WEB_MODULES) ## follow the tutorial with eac
 	node --test --test-reporter spec $(if $(RUN),--test-name-pattern '$(RUN)') cmd/internal/starter/test/starters.test.mjs
 
 .PHONY: manual
-manual: ## run the samples of the README and the manual (RUN selects pages, as in docs_query)
+manual: ## run the samples of the README and the manual (RUN selects pages, as in docs_query, and shows their output)
 	@$(MAKE) --silent -C client/typescript dist/index.js
 	@$(MAKE) --silent -C client/python setup
-	$(GOTEST) -v -parallel 3 -timeout 30m ./cmd/idb -run '^TestManual$$/($(RUN))'
+	$(GOTEST) $(if $(RUN),-v) -parallel 3 -timeout 30m ./cmd/idb -run '^TestManual$$/($(RUN))'
 
 .PHONY: site
 site: ## dist/site: the manual as static files, with search

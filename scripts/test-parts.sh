@@ -219,7 +219,7 @@ part_manual() {
     need_mongod
     need_monitors
     bash scripts/drivers.sh install
-    make manual
+    make manual RUN=.
 }
 
 # MongoDB's drivers for Go, Python and Node.js, while nodes are killed
