@@ -39,7 +39,7 @@ type FakeGroup struct {
 	clock *hlc.Clock
 
 	resolved atomic.Uint64     // of the followers
-	Looks    func(second bool) // called before each optimistic read and validation
+	Looks    func(second bool) // called before each optimistic read and validation, concurrently for several groups
 
 	// Locks, if set, makes pessimistic locks wait for each other. Otherwise every lock is granted.
 	Locks *FakeLocks

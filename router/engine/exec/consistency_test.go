@@ -112,12 +112,11 @@ func TestSmallFindValidatesScans(t *testing.T) {
 	c := NewFakeCluster(t, 3, 2)
 	FillItems(t, c, 10)
 	for n := range 12 {
-		written := false
+		var once sync.Once
 		for _, core := range c.Groups {
 			core.Looks = func(validating bool) {
-				if validating && !written {
-					written = true
-					c.Put("n1", "items", fmt.Sprint("new", n), M{"city": "Bern"})
+				if validating {
+					once.Do(func() { c.Put("n1", "items", fmt.Sprint("new", n), M{"city": "Bern"}) })
 				}
 			}
 		}

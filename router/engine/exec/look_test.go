@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -144,16 +145,15 @@ func TestSmallFindIsOfOneMoment(t *testing.T) {
 		}
 	}
 	a, b := ids[1], ids[2]
-	first, second := 0, 0
+	var reads atomic.Int64
+	var once sync.Once
 	for _, core := range c.Groups {
 		core.Looks = func(of2 bool) {
 			if of2 {
-				if second++; second == 1 {
-					put(a, 1)
-				}
+				once.Do(func() { put(a, 1) })
 				return
 			}
-			if first++; first == 3 { // the second try begins
+			if reads.Add(1) == 3 { // the second try begins
 				put(b, 1)
 				put(a, 2)
 			}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -121,10 +123,10 @@ func TestSmallFindValidatesSkipped(t *testing.T) {
 		c.Put("n1", "items", fmt.Sprint("d", i), M{"n": i})
 	}
 	c.CreateIndex(t, "items", By("n"))
-	reads := 0
+	var reads atomic.Int64
 	for _, core := range c.Groups {
 		core.Looks = func(validating bool) {
-			if reads++; reads == len(c.Groups)+1 {
+			if int(reads.Add(1)) == len(c.Groups)+1 {
 				c.Put("n1", "items", "first", M{"n": -1})
 			}
 		}
@@ -206,12 +208,11 @@ func TestSmallFindByIDOrder(t *testing.T) {
 
 	// The last documents are validated against an insert after them.
 	last, _ := doc.IDOf(extended(`{"$date":"2026-01-01T00:00:00Z"}`))
-	written := false
+	var once sync.Once
 	for _, core := range c.Groups {
 		core.Looks = func(validating bool) {
-			if validating && !written {
-				written = true
-				c.Put("n1", "items", last, M{"n": 1})
+			if validating {
+				once.Do(func() { c.Put("n1", "items", last, M{"n": 1}) })
 			}
 		}
 	}

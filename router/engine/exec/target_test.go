@@ -264,10 +264,10 @@ func TestGlobalIndexLooksAgain(t *testing.T) {
 	c.Put("n1", "items", "a", M{"v": 1})
 	c.Put("n1", "items", "b", M{"v": 2})
 	c.Held(t, "items", c.CreateByValue(t, "items", Global(By("v")))) // the entries are resolved then: the first look finds a's
-	looks := 0
+	var looks atomic.Int64
 	for _, core := range c.Groups {
 		core.Looks = func(second bool) {
-			if looks++; second || looks != 2 { // after the entries and before a
+			if looks.Add(1) != 2 || second { // after the entries and before a
 				return
 			}
 			c.Put("n1", "items", "b", M{"v": 1})
@@ -275,7 +275,7 @@ func TestGlobalIndexLooksAgain(t *testing.T) {
 		}
 	}
 	docs, _, err := c.Find(t.Context(), "n2", &api.FindRequest{Collection: "items", Filter: Value(t, `{"v":1}`), NoCursor: true})
-	if err != nil || !slices.Equal(IdsOf(docs), []string{"b"}) || looks < 4 {
-		t.Errorf("found %v in %d looks, %v; want b", IdsOf(docs), looks, err)
+	if err != nil || !slices.Equal(IdsOf(docs), []string{"b"}) || looks.Load() < 4 {
+		t.Errorf("found %v in %d looks, %v; want b", IdsOf(docs), looks.Load(), err)
 	}
 }
