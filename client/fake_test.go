@@ -161,8 +161,8 @@ func (n *server) start(t testing.TB, addr string) {
 			return api.HelloReply{Server: "fake", NodeID: n.id, ClusterID: n.c.id, Now: n.c.store.now() + uint64(n.c.wrong.Load()), TopologyEpoch: n.c.epoch}, nil
 		},
 	})
-	srv := n.srv
-	go func() { _ = srv.Serve(n.l) }()
+	srv, accepting := n.srv, n.l // a restart replaces both
+	go func() { _ = srv.Serve(accepting) }()
 }
 
 // kill closes the node's listener and every connection.
