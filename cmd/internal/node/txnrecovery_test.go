@@ -158,19 +158,20 @@ func TestCostOfCommit(t *testing.T) {
 			ids[owner(id)] = id
 		}
 	}
-	applied := func() (sum uint64) {
+	// The applied index is published after the locks are released, so it can be one entry short.
+	logged := func() (sum uint64) {
 		for g := range ids {
 			group, ok := n.Host().Group(g)
 			if !ok {
 				t.Fatal("no group")
 			}
-			sum += group.Machine().Applied()
+			sum += group.RaftStatus().LastIndex
 		}
 		return sum
 	}
 	least := uint64(1 << 63)
 	for range 5 { // the groups' own entries may come between, seldom
-		before := applied()
+		before := logged()
 		tx := db.Begin()
 		for _, id := range ids {
 			if err := tx.Collection("things").Put(id, map[string]any{"n": 1}); err != nil {
@@ -193,7 +194,7 @@ func TestCostOfCommit(t *testing.T) {
 				t.Fatal("it does not come to its end")
 			}
 		}
-		least = min(least, applied()-before)
+		least = min(least, logged()-before)
 	}
 	if least != 5 {
 		t.Errorf("a commit over two groups made %d log entries, txn/DESIGN.md says 5", least)
@@ -201,7 +202,7 @@ func TestCostOfCommit(t *testing.T) {
 	// One group: one entry.
 	least = 1 << 63
 	for range 5 {
-		before := applied()
+		before := logged()
 		err := db.Transact(ctx, func(tx *client.Tx) error {
 			for g, id := range ids {
 				if g == owner(ids[g]) {
@@ -213,7 +214,7 @@ func TestCostOfCommit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		least = min(least, applied()-before)
+		least = min(least, logged()-before)
 	}
 	if least != 1 {
 		t.Errorf("a commit within one group made %d log entries, txn/DESIGN.md says 1", least)
