@@ -168,6 +168,20 @@ func (s *Session) awaitRecord(ctx context.Context, id string, ofSession bool) er
 // second, and waits a second for the readings. Meanwhile a client may have the new time from the earlier node.
 const clockSpread = 3 * time.Second
 
+// clockPoll is how often awaitClock reads the clock.
+const clockPoll = 20 * time.Millisecond
+
+// awaitClock waits until the node's clock reaches a timestamp, for at most clockSpread. A node that has just
+// started is behind too, until it knows the time. It returns false if ctx ends first.
+func (r *Engine) awaitClock(ctx context.Context, at hlc.Timestamp) bool {
+	for waited := time.Duration(0); waited < clockSpread && r.Opts.Clock.Now() < at; waited += clockPoll {
+		if !router.Pause(ctx, clockPoll) {
+			return false
+		}
+	}
+	return true
+}
+
 // checkRequestTime rejects an ID that could be retried after its session record has expired.
 func (r *Engine) checkRequestTime(ctx context.Context, id api.RequestID) *api.Error {
 	const window = RecordRetention / 4
@@ -180,7 +194,7 @@ func (r *Engine) checkRequestTime(ctx context.Context, id api.RequestID) *api.Er
 		}
 		r.Opts.Clock.Observe(largest)
 	}
-	if at > r.Opts.Clock.Now().Add(window) && !router.Pause(ctx, clockSpread) {
+	if !r.awaitClock(ctx, at.Add(-window)) {
 		return api.Refuse(api.CodeUnavailable, "the request ID is ahead of the time of node %s (retry)", r.Opts.Self)
 	}
 	switch {

@@ -170,6 +170,9 @@ func TestRequestIDAheadDuringClockJump(t *testing.T) {
 			if err := send(t.Context(), s, api.RequestID{Time: uint64(c.Clock.Now().Add(jump))}); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
+			if late := time.Since(adopted); late > 100*time.Millisecond {
+				t.Errorf("%s returned %v after the node had the new time", name, late)
+			}
 		})
 	}
 }
