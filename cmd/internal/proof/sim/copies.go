@@ -236,12 +236,33 @@ func (x *stage) checkCopies(ctx context.Context) []error {
 		if i := slices.IndexFunc(gaps, func(gap [2]client.Timestamp) bool { return gap[0] < at && at < gap[1] }); i >= 0 {
 			at = gaps[i][1]
 		}
-		if err := x.compareCopy(ctx, store, at); err != nil {
+		if err := x.compareCopy(ctx, store, at, undroppedNames(all, at)); err != nil {
 			wrong = append(wrong, fmt.Errorf("the copies as of %v: %w", at, err))
 		}
 	}
 	x.c.note("%d copies were made, and %d moments of them compared", len(all), len(moments))
 	return wrong
+}
+
+// undroppedNames returns the names, as of a moment, of the collections that were dropped at the time of the
+// backups before and after it, and undropped in between. No backup has their documents of that moment.
+func undroppedNames(all []*backup.Copy, at client.Timestamp) (names []string) {
+	i := slices.IndexFunc(all, func(c *backup.Copy) bool { return c.Time >= at })
+	if i < 1 {
+		return nil
+	}
+	previous, next := all[i-1], all[i]
+	for _, k := range next.Dropped {
+		wasLive := slices.ContainsFunc(previous.Collections, func(was backup.Collection) bool { return was.ID == k.ID })
+		undropped := slices.ContainsFunc(next.Catalog, func(c api.CatalogChange) bool {
+			return c.Collection.ID == k.ID && c.What == api.CatalogCreated && c.From != ""
+		})
+		if k.Has == backup.Lost && undropped && !wasLive {
+			name, _ := api.NameBefore(api.ChangesAfter(next.Catalog, uint64(at)), k.ID)
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // hasErasures reports whether a collection is that of the workload "erase". Its backups keep versions that
@@ -261,10 +282,12 @@ func (x *stage) letGo(ctx context.Context) (wrong []error) {
 	return slices.DeleteFunc(wrong, func(err error) bool { return err == nil })
 }
 
-// compareCopy restores a moment and compares it, document by document, with a scan as of then.
-func (x *stage) compareCopy(ctx context.Context, store backup.Store, at client.Timestamp) error {
+// compareCopy restores a moment and compares it, document by document, with a scan as of then. The restore
+// must report the missing collections as incomplete.
+func (x *stage) compareCopy(ctx context.Context, store backup.Store, at client.Timestamp, missing []string) error {
 	to := &restored{documents: map[string]map[string][]byte{}}
-	if _, err := backup.Restore(ctx, store, to, backup.RestoreOptions{At: at}); err != nil {
+	done, err := backup.Restore(ctx, store, to, backup.RestoreOptions{At: at})
+	if err != nil {
 		return err
 	}
 	list, err := x.db.Collections(ctx)
@@ -274,6 +297,12 @@ func (x *stage) compareCopy(ctx context.Context, store backup.Store, at client.T
 	for _, info := range list {
 		if client.Timestamp(info.CreatedAt) > at {
 			continue // another one may have had its name
+		}
+		if slices.Contains(missing, info.Name) {
+			if !slices.Contains(done.Incomplete, info.Name) {
+				return fmt.Errorf("no backup has %s, and the restore does not report that", info.Name)
+			}
+			continue
 		}
 		if backup.LeftOut(info.Name) { // it comes back only by its name
 			var none *backup.MomentError
