@@ -84,8 +84,14 @@ func (s *Session) Query(ctx context.Context, q *Query) (*Cursor, error) {
 		return c, nil
 	}
 	// A pipeline that writes cannot start over once it runs, so its names must be current beforehand.
-	now, err := RetryRead(ctx, func() (*placement.View, *api.Error) { return s.e.CurrentView(ctx, q.Collection) })
-	if err == nil && now.Catalog != before.Catalog {
+	catalog, err := RetryRead(ctx, func() (*uint64, *api.Error) {
+		v, e := s.e.CurrentView(ctx, q.Collection)
+		if e != nil {
+			return nil, e
+		}
+		return &v.Catalog, nil
+	})
+	if err == nil && catalog != before.Catalog {
 		err = c.restart(ctx)
 	}
 	if err != nil {

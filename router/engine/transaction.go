@@ -52,7 +52,8 @@ const (
 	maxFaults = 3
 )
 
-// RetryRead repeats a request without effect while its error is transient.
+// RetryRead repeats a request without effect while its error is transient. It returns a copy of the reply, which
+// therefore must not contain a lock.
 func RetryRead[A any](ctx context.Context, attempt func() (*A, *api.Error)) (A, error) {
 	return retryRequest(ctx, false, false, attempt)
 }
