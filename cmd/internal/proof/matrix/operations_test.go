@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router/engine/sample"
 )
@@ -256,11 +257,16 @@ func (c collection) hasBuiltIndexes() {
 
 // awaitLink waits until a cluster has applied or parked all that the source of its link has committed.
 func (c collection) awaitLink(source collection) {
-	now := source.db.Now()
+	// The client's clock can be behind the commits of other clients, and a snapshot's time cannot.
+	hold := client.HoldRequest{Hold: source.db.NewRequestID(), Seconds: 1}
+	snapshot, err := source.db.Hold(c.w.ctx, hold)
+	c.w.check(err)
+	_, err = source.db.Hold(c.w.ctx, client.HoldRequest{Hold: hold.Hold})
+	c.w.check(err)
 	c.w.eventually(func() {
 		status, err := c.db.Links(c.w.ctx)
 		c.w.check(err)
-		if status.Links[0].Applied < uint64(now) {
+		if status.Links[0].Applied < snapshot.Time {
 			c.w.stop(failed, "the link is %s: %s", status.Links[0].State, status.Links[0].Error)
 		}
 	})
