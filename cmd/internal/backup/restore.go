@@ -222,6 +222,13 @@ func (r *restoring) prepare(ctx context.Context, p *restorePlan) error {
 	if len(r.Collections) > 0 {
 		return nil
 	}
+	hadConsumers := slices.ContainsFunc(p.catalog.Collections, func(x Collection) bool {
+		return x.Name == api.ConsumerRecords && x.CreatedAt <= p.at
+	})
+	if hadConsumers {
+		r.Say("not restored: consumer groups and sinks (create those that you need with idb consumer create " +
+			"and idb sink create)")
+	}
 	return restoreSettings(ctx, r.to, p.catalog, now, empty, r.Say)
 }
 

@@ -68,6 +68,7 @@ func (a *app) aggregate(c *cli.Context) error {
 		if c.Bool("explain") {
 			opts = append(opts, client.StagesTo(&stages))
 		}
+		consumers := consumersOf(ctx, db, outTarget(pipeline))
 		stop := a.follow(ctx, db)
 		defer stop()
 		var all []client.Raw
@@ -77,6 +78,8 @@ func (a *app) aggregate(c *cli.Context) error {
 			}
 			all = append(all, r)
 		}
+		stop()
+		a.reportConsumers(consumers)
 		if err := a.columns(format, all); err != nil || !c.Bool("explain") {
 			return err
 		}

@@ -408,8 +408,13 @@ func (a *app) collectionDrop(c *cli.Context) error {
 		}
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		err := db.DropCollection(ctx, name)
-		return a.sayDone(err, "dropped %s", name)
+		consumers := consumersOf(ctx, db, name)
+		if err := db.DropCollection(ctx, name); err != nil {
+			return err
+		}
+		a.say("dropped %s", name)
+		a.reportConsumers(consumers)
+		return nil
 	})
 }
 

@@ -66,15 +66,23 @@ func (a *app) collectionRename(c *cli.Context) error {
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) (err error) {
 		done := "renamed %s to %s"
+		var consumers []client.ConsumerInfo
 		switch {
 		case c.Bool("swap"):
 			done, err = "swapped %s and %s", db.SwapCollections(ctx, from, to)
 		case c.Bool("replace"):
+			consumers = consumersOf(ctx, db, to)
 			_, err = db.ReplaceCollection(ctx, from, to)
 		default:
 			_, err = db.RenameCollection(ctx, from, to)
 		}
-		return a.sayDone(err, done, from, to)
+		if err != nil {
+			return err
+		}
+		a.say(done, from, to)
+		a.reportConsumers(consumers)
+		a.reportPlugins(ctx, db, from, to, c.Bool("swap"))
+		return nil
 	})
 }
 

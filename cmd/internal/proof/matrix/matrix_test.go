@@ -17,7 +17,7 @@ import (
 )
 
 // maxKnownFailures is the length of testdata/known-failures.txt. Lower it with each fix, and never raise it.
-const maxKnownFailures = 7
+const maxKnownFailures = 0
 
 const manualPage = "../../../../docs/compatibility.md"
 
@@ -119,7 +119,7 @@ func checkManual(t *testing.T, samples []sample.Sample, results, known map[cell]
 	}
 	var text, failures strings.Builder
 	fmt.Fprintf(&text, "<!-- matrix -->\n\nThe features are: %s.\n\n", strings.Join(names, ", "))
-	text.WriteString("| Operation | Rejected | Reported as left out | [Known failure](#known-failures) |\n|---|---|---|---|\n")
+	text.WriteString("| Operation | Rejected | Reported as left out |\n|---|---|---|\n")
 	unmatched := len(known)
 	for _, op := range operations {
 		columns := map[verdict][]string{}
@@ -136,9 +136,12 @@ func checkManual(t *testing.T, samples []sample.Sample, results, known map[cell]
 		if op.only != nil {
 			title += " (tested with: " + strings.Join(op.only, ", ") + ")"
 		}
-		fmt.Fprintf(&text, "| %s | %s | %s | %s |\n", title, list(rejected), list(reported), list(failed))
+		fmt.Fprintf(&text, "| %s | %s | %s |\n", title, list(rejected), list(reported))
 	}
-	fmt.Fprintf(&text, "\n## Known failures\n\n| Operation | Feature | Result |\n|---|---|---|\n%s\n<!-- /matrix -->", &failures)
+	if failures.Len() > 0 {
+		fmt.Fprintf(&text, "\n## Known failures\n\n| Operation | Feature | Result |\n|---|---|---|\n%s", &failures)
+	}
+	text.WriteString("\n<!-- /matrix -->")
 	if unmatched > 0 {
 		t.Errorf("%d known failures are no cells", unmatched)
 	}

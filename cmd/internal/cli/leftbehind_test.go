@@ -1,0 +1,74 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
+)
+
+// A command names exactly the consumers of the collection that it drops or replaces.
+func TestReportsConsumersLeftBehind(t *testing.T) {
+	t.Parallel()
+	_, addr := devCluster(t)
+	env := []string{"IDB_ADDR=" + addr}
+	run := func(line string) string {
+		t.Helper()
+		code, _, errOut := runCLI(t, "", env, strings.Fields(line)...)
+		if code != exit.OK {
+			t.Fatalf("idb %s: exit code %d\n%s", line, code, errOut)
+		}
+		return errOut
+	}
+	for _, name := range strings.Fields("a b c d e f g h i") {
+		run("collection create shop." + name)
+		run("consumer create of-" + name + " shop." + name)
+	}
+	for _, x := range []struct{ line, reported string }{
+		{`aggregate shop.a [{"$match":{}}]`, ""},
+		{`aggregate shop.a [{"$merge":"shop.b"}]`, ""},
+		{`aggregate shop.a [{"$out":"shop.new"}]`, ""},
+		{`aggregate shop.a [{"$out":"shop.b"}]`, "of-b"},
+		{`aggregate shop.a [{"$out":{"db":"shop","coll":"c"}}]`, "of-c"},
+		{`aggregate shop.a [{"$out":"shop.h"}] --explain`, "of-h"},
+		{"collection rename shop.d shop.e --swap", ""},
+		{"collection rename shop.d shop.x", ""},
+		{"collection rename shop.f shop.g --replace", "of-g"},
+		{"collection drop shop.g --yes", "of-f"},
+	} {
+		said := run(x.line)
+		want := min(len(x.reported), 1)
+		named := strings.Count(said, "the consumer group "+x.reported+" does not follow")
+		if named != want || strings.Count(said, "does not follow") != want {
+			t.Errorf("idb %s: want a report of %q\n%s", x.line, x.reported, said)
+		}
+	}
+
+	// A role that manages one collection may list its groups, and no sinks.
+	password := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(password, []byte("a password for tests"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run("user create ada --role admin --password-file " + password)
+	env = []string{"IDB_ADDR=" + addr, "IDB_USER=ada", "IDB_PASSWORD_FILE=" + password}
+	run("sink create hidden shop.i " + t.TempDir())
+	run("role grant narrow manage --on shop.i")
+	run("user create bob --role narrow --password-file " + password)
+	env[1] = "IDB_USER=bob"
+	if said := run("collection drop shop.i --yes"); !strings.Contains(said, "of-i") || strings.Contains(said, "hidden") {
+		t.Errorf("a narrow role: %s", said)
+	}
+}
+
+func TestLeavesHandler(t *testing.T) {
+	on := []api.PluginHandler{{Name: "h", Collection: "a"}}
+	for kind, manifest := range map[string]api.PluginManifest{"hook": {Hooks: on}, "trigger": {Triggers: on}, "merge": {Merges: on}} {
+		r := &api.PluginRelease{Manifest: manifest}
+		if !leavesHandler(r, "a", "b") || leavesHandler(r, "b", "a") || leavesHandler(r, "b", "c") {
+			t.Errorf("a %s on a is left only by a rename of a", kind)
+		}
+	}
+}
