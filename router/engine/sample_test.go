@@ -104,14 +104,16 @@ func TestSampleBesideWrites(t *testing.T) {
 	const documents = 60
 	loadJSON(t, c, "c", documents, func(int) string { return `{"n":0}` })
 	round := 0
-	got := observeQuery(t, nodeSession(c), pipelineOver(t, "c", `[{"$sample":{"size":100}},{"$unset":"_id"}]`), func(*api.FindRequest) {
-		round++
-		for i := range documents {
-			c.Put("n1", "c", fmt.Sprintf("%04d", i), M{"n": round})
+	for range 12 { // the partitions are random, and one read can have all documents
+		got := observeQuery(t, nodeSession(c), pipelineOver(t, "c", `[{"$sample":{"size":100}},{"$unset":"_id"}]`), func(*api.FindRequest) {
+			round++
+			for i := range documents {
+				c.Put("n1", "c", fmt.Sprintf("%04d", i), M{"n": round})
+			}
+		})
+		if len(got) != documents || len(slices.Compact(got)) != 1 {
+			t.Errorf("read at different instants: %v", got)
 		}
-	})
-	if len(got) != documents || len(slices.Compact(got)) != 1 {
-		t.Errorf("read at different instants: %v", got)
 	}
 }
 

@@ -63,11 +63,11 @@ var (
 	uniqueRules    = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestUnique$", seconds: 60}
 	intents        = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestIntentResolvedElsewhere$", seconds: 30}
 	simBank        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "bank"}, seconds: 60}
-	simTimes       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "times"}, seconds: 60}
+	pendingTimes   = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchOfPendingTimes$", seconds: 10}
 	simTargeted    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "targeted"}, seconds: 60}
 	simTargetMoves = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds",
 		args: []string{"-load", "targeted", "-moves=1"}, seconds: 60}
-	simSchema       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "schema"}, seconds: 60}
+	policyFence     = catcher{ring: "unit", pkg: "placement", run: "^TestPolicies$", seconds: 10}
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
 	searchList      = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchValidatedByList$", seconds: 30}
 	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$|^TestScansSkipDeletedRuns$", seconds: 30}
@@ -454,7 +454,7 @@ var table = []row{
 	{mutant.RenameUnfenced, "groups serve reads that were routed by a collection's old name", laggingRename, `by an old name gives`, 3},
 	{mutant.DescriptorUnfenced, "groups take writes that have not seen a change of the descriptor", laggingNode, `before any group has it`, 3},
 	{mutant.DescriptorUnconfirmed, "a change of the descriptor is acknowledged before the groups have it", laggingNode, `before any group has it`, 3},
-	{mutant.PolicyUnfenced, "groups take writes that have not seen a schema", simSchema, `schema violated`, 10},
+	{mutant.PolicyUnfenced, "groups take writes that have not seen a schema", policyFence, `after an unfenced removal`, 1},
 	{mutant.UniqueUnread, "a unique index is complete before its documents were looked at", uniqueBuilt, `two documents have one value`, 3},
 	{mutant.ExpiryUnchecked, "a document expires although it was written since", expiry, `which was written in time`, 3},
 	{mutant.GlobalUntaken, "writes make no entries in global indexes", globalFinds, `, want `, 3},
@@ -613,7 +613,7 @@ var table = []row{
 	{mutant.OwnUnseen, "a transaction's query does not see what the transaction has written", findOwn, `own documents`, 3},
 	{mutant.OwnIndexStale, "the index of a transaction's own writes misses a later write", ownIndex, `with the collation`, 1},
 	{mutant.PagesSeeWrites, "a later page of a transaction's query sees the writes since the first", pagedQueries, `visited \[`, 1},
-	{mutant.PendingTimesUnseen, "an uncommitted version conflicts with no search of an index by time", simTimes, `write skew|G2|G-single`, 20},
+	{mutant.PendingTimesUnseen, "an uncommitted version conflicts with no search of an index by time", pendingTimes, `conflicts of an optimistic read`, 1},
 	{mutant.ReadBeforeRename, "a query keeps a timestamp from before a rename that others have seen", readAfterRename, `want those of b`, 1},
 	{mutant.OldAnswersConfirm, "a read joins a confirmation that began before it", oldAnswers, `confirmed a (joined )?read`, 3},
 }
