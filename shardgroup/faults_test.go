@@ -946,9 +946,14 @@ func TestTransferToNobody(t *testing.T) {
 	for i := range 200 { // until nothing more is sent to it
 		c.must(1, write(api.OpPut, fmt.Sprint("d", i), large))
 	}
-	for range 4 {
-		if err := g.TransferLeadership(ctxFor(t, 5*time.Second), "n3"); err == nil {
+	for attempt := range 4 {
+		err := g.TransferLeadership(ctxFor(t, 5*time.Second), "n3")
+		if err == nil {
 			t.Fatal("n3 took over, which cannot be reached")
+		}
+		// Whether a second request blocks in raft depends on its backoff, so none may get there.
+		if attempt > 0 && !strings.Contains(err.Error(), "has hardly answered since") {
+			t.Fatalf("the transfer was requested again: %v", err)
 		}
 	}
 	c.isolate("n1", true)

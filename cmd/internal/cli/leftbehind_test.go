@@ -65,7 +65,8 @@ func TestReportsConsumersLeftBehind(t *testing.T) {
 
 func TestLeavesHandler(t *testing.T) {
 	on := []api.PluginHandler{{Name: "h", Collection: "a"}}
-	for kind, manifest := range map[string]api.PluginManifest{"hook": {Hooks: on}, "trigger": {Triggers: on}, "merge": {Merges: on}} {
+	manifests := map[string]api.PluginManifest{"hook": {Hooks: on}, "trigger": {Triggers: on}, "merge": {Merges: on}}
+	for kind, manifest := range manifests {
 		r := &api.PluginRelease{Manifest: manifest}
 		if !leavesHandler(r, "a", "b") || leavesHandler(r, "b", "a") || leavesHandler(r, "b", "c") {
 			t.Errorf("a %s on a is left only by a rename of a", kind)

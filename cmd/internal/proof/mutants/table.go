@@ -567,7 +567,7 @@ var table = []row{
 	{mutant.ResolvedElsewhere, "a read goes on though another leader has resolved what it met", intents, `a deposed leader cleared a read`, 3},
 	{mutant.DurabilityUnawaited, "a follower's answer counts before the leader's own disk has the entry", writesAhead, `has committed entry|was answered`, 3},
 	{mutant.FormUnasked, "documents and IDs of the second form are proposed whatever the group's cluster level", ruleShard, `answered .* the model says`, 100},
-	{mutant.OfferedAgain, "leadership is offered again to a member that does not answer", offers, `gave up waiting for a leader|n1 to lead|which leads again`, 3},
+	{mutant.OfferedAgain, "leadership is offered again to a member that does not answer", offers, `the transfer was requested again`, 1},
 	{mutant.EngineRetriesUnderNewID, "the engine sends a commit with an unknown outcome again under another ID", engineCommits, `applied twice`, 3},
 	{mutant.EngineForgetsDoubt, "the engine reports a commit as rejected although an earlier attempt was lost", engineCommits, `reported as not done`, 3},
 	{mutant.ReleasedValueHeld, "a unique value that the transaction has released still counts as a duplicate", uniqueAtWrite, `but the model says`, 3},
