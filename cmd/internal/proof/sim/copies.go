@@ -236,7 +236,8 @@ func (x *stage) checkCopies(ctx context.Context) []error {
 		if i := slices.IndexFunc(gaps, func(gap [2]client.Timestamp) bool { return gap[0] < at && at < gap[1] }); i >= 0 {
 			at = gaps[i][1]
 		}
-		if err := x.compareCopy(ctx, store, at, undroppedNames(all, at)); err != nil {
+		missing := append(undroppedNames(all, at), droppedDuring(all, at)...)
+		if err := x.compareCopy(ctx, store, at, missing); err != nil {
 			wrong = append(wrong, fmt.Errorf("the copies as of %v: %w", at, err))
 		}
 	}
@@ -260,6 +261,19 @@ func undroppedNames(all []*backup.Copy, at client.Timestamp) (names []string) {
 		if k.Has == backup.Lost && undropped && !wasLive {
 			name, _ := api.NameBefore(api.ChangesAfter(next.Catalog, uint64(at)), k.ID)
 			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// droppedDuring returns the collections that the backup of exactly one moment left out, because they were dropped
+// before it had read them. After an undrop, the cluster has them at that moment.
+func droppedDuring(all []*backup.Copy, at client.Timestamp) (names []string) {
+	for _, c := range all {
+		for _, k := range c.Dropped {
+			if c.Time == at && k.Has == backup.Lost && k.DroppedAt == at+1 && !backup.LeftOut(k.Name) {
+				names = append(names, k.Name)
+			}
 		}
 	}
 	return names
