@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
 // A command names exactly the consumers of the collection that it drops or replaces.
@@ -60,6 +61,38 @@ func TestReportsConsumersLeftBehind(t *testing.T) {
 	env[1] = "IDB_USER=bob"
 	if said := run("collection drop shop.i --yes"); !strings.Contains(said, "of-i") || strings.Contains(said, "hidden") {
 		t.Errorf("a narrow role: %s", said)
+	}
+}
+
+// A rename names a plugin only if one of its handlers loses the collection.
+func TestReportsPluginsLeftBehind(t *testing.T) {
+	t.Parallel()
+	r, dir := newRestoreRig(t), t.TempDir()
+	for name, content := range map[string]string{
+		"plugin.json": `{"name":"watch","version":"1.0.0","abi":1,"triggers":[{"name":"t","collection":"a"}]}`,
+		"plugin.wasm": string(wasmtest.Module(wasmtest.Handlers{"trigger/t": {}})),
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, name := range strings.Fields("a b c") {
+		r.run("collection create %s", name)
+	}
+	r.run("plugin install %s --grant", dir)
+	for _, x := range []struct{ args, to string }{
+		{"b c --swap", ""},
+		{"a b --swap", "b"},
+		{"c a --swap", "c"},
+		{"a x", "x"},
+		{"b a", ""},
+	} {
+		said := r.exits(exit.OK, "collection rename %s", x.args)
+		want := min(len(x.to), 1)
+		named := strings.Count(said, "plugin watch does not follow the rename to "+x.to+": its handlers stay with the name a")
+		if named != want || strings.Count(said, "does not follow") != want {
+			t.Errorf("rename %s: want a report of %q\n%s", x.args, x.to, said)
+		}
 	}
 }
 
