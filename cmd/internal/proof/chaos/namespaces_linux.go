@@ -246,14 +246,14 @@ func (n *namespaces) Network() (bool, string) {
 	return true, "a network namespace for each node, joined by veth pairs"
 }
 
-// cutContext bounds a change of rules.
-func cutContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), 5*time.Second)
+// changeRule adds or deletes the rule of one cut. The time limit is per rule, because a large cluster has hundreds.
+func changeRule(verb string, from, to int) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	return ip(ctx, "rule", verb, "from", address(from), "to", address(to), "blackhole")
 }
 
 func (n *namespaces) Cut(from, to int) error {
-	ctx, cancel := cutContext()
-	defer cancel()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, c := range n.cuts {
@@ -261,7 +261,7 @@ func (n *namespaces) Cut(from, to int) error {
 			return nil
 		}
 	}
-	if err := ip(ctx, "rule", "add", "from", address(from), "to", address(to), "blackhole"); err != nil {
+	if err := changeRule("add", from, to); err != nil {
 		return err
 	}
 	n.cuts = append(n.cuts, [2]int{from, to})
@@ -269,13 +269,11 @@ func (n *namespaces) Cut(from, to int) error {
 }
 
 func (n *namespaces) Mend() error {
-	ctx, cancel := cutContext()
-	defer cancel()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for len(n.cuts) > 0 {
 		c := n.cuts[len(n.cuts)-1]
-		if err := ip(ctx, "rule", "del", "from", address(c[0]), "to", address(c[1]), "blackhole"); err != nil {
+		if err := changeRule("del", c[0], c[1]); err != nil {
 			return err
 		}
 		n.cuts = n.cuts[:len(n.cuts)-1]
