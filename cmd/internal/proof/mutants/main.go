@@ -57,6 +57,9 @@ func run(only, share string, short bool, jobs int) error {
 	if err != nil {
 		return err
 	}
+	if !short {
+		rows = withWorkloadRows(rows)
+	}
 	rows, err = shareOf(rows, share)
 	if err != nil {
 		return err

@@ -137,6 +137,10 @@ func (w *skew) Client(s Session) Step {
 	return func(ctx context.Context) history.Outcome {
 		n++
 		value := fmt.Sprintf("%d-%d", s.Number, n)
+		// Only an empty room depends on the index alone, because the documents that a query finds are validated by ID.
+		if w.timed && s.Rng.IntN(3) > 0 {
+			return w.take(ctx, s, value)
+		}
 		switch k := s.Rng.IntN(100); {
 		case k < 30:
 			return w.shift(ctx, s, []string{onCall, duty}[s.Rng.IntN(2)], value)
