@@ -244,6 +244,7 @@ func TestSessionMessages(t *testing.T) {
 		tx = begin(t, here, plain)
 		ok(t, tx.write(api.OpInsert, "u", "d", `{"k":20}`))
 		s.put("u", "faster", client.D{"k": 20})
+		awaitResolved(t, s.Dev)
 		wantCode(t, "a duplicate after the write", tx.commit(), api.CodeDuplicateValue)
 
 		tx = begin(t, here, plain)
