@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/index"
 )
 
@@ -166,7 +167,9 @@ func derive(s *api.IndexSpec) doc.Raw {
 	if s.Sparse {
 		d = WithOption(d, "sparse", doc.AppendBool(nil, true))
 	}
-	return WithOption(WithOption(WithOption(d, "partialFilterExpression", s.Partial), "collation", s.Collation), "wildcardProjection", s.Projection)
+	d = WithOption(d, "partialFilterExpression", s.Partial)
+	d = WithOption(d, "collation", collation.Whole(s.Collation))
+	return WithOption(d, "wildcardProjection", s.Projection)
 }
 
 // WithOption sets a field of a definition, as its last one. An empty value removes it.

@@ -171,6 +171,9 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 		if collation.IsTailored(req.View.Collation) && v.Level < placement.Level5 {
 			return nil, needsLevel5(name + ": a view with this collation")
 		}
+		if old := v.ViewNamed(name); old != nil && isRespelled(old.Collation, req.View.Collation) {
+			c.SetView.View.Collation = old.Collation
+		}
 	case api.AlterDropView:
 		c.SetView = &placement.SetView{Request: id, View: api.View{Name: name}}
 	default:

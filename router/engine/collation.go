@@ -47,6 +47,11 @@ func withStoredCollation(v *placement.View, name string, change api.PolicyChange
 	return change
 }
 
+// isRespelled reports whether a collation states the same options as a stored one, some perhaps by default.
+func isRespelled(stored, given doc.Raw) bool {
+	return collation.Whole(stored).Equal(collation.Whole(given))
+}
+
 // indexCollatedIDs creates the index by which string IDs are unique and are found under a default collation.
 // Other IDs have no entries, so their writes need no second partition.
 func (s *Session) indexCollatedIDs(ctx context.Context, req *api.AlterRequest, body doc.Raw) *api.Error {

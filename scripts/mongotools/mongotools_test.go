@@ -93,6 +93,11 @@ func start(t *testing.T) (address, uri string) {
 // server starts idb dev, and answers a function that runs a command against it.
 func server(t *testing.T) func(t *testing.T, args ...string) string {
 	address, _ := start(t)
+	return commands(address)
+}
+
+// commands returns a function that runs a command against the server that start has started.
+func commands(address string) func(t *testing.T, args ...string) string {
 	return func(t *testing.T, args ...string) string {
 		t.Helper()
 		cmd := exec.Command(binary, args...)

@@ -12,7 +12,10 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/transfer"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/protocol/mongo"
 )
@@ -83,7 +86,10 @@ func (r *restoreRig) randomCatalog(random *rand.Rand) {
 
 // descriptors prints the catalog of the database shop, without numbers and times.
 func (r *restoreRig) descriptors(native bool) string {
-	lines := []string{r.run("view list -o json")}
+	english, _ := doc.FromJSON([]byte(`{"locale":"en"}`))
+	// MongoDB's form of a collation has every option, also those that the view has by default.
+	whole := string(display.JSON(collation.Whole(english)))
+	lines := []string{strings.ReplaceAll(r.run("view list -o json"), whole, `{"locale":"en"}`)}
 	collections, err := r.db.Collections(r.t.Context())
 	for _, c := range collections {
 		if !strings.HasPrefix(c.Name, "shop.") || err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/dataset"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/definition"
 	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
@@ -90,9 +91,9 @@ func (n nativeIndex) create(ctx context.Context, coll *client.Collection) (err e
 }
 
 // uniqueFieldIndexes returns the definition of the _id index and of a sparse unique index for each unique field.
-// Their names avoid those of the other indexes. collation is the collection's default, or nil. MongoDB requires it of
+// Their names avoid those of the other indexes. order is the default collation, or nil. MongoDB requires it of
 // the _id index. Unique fields compare bytes, as mongorestore assumes of an index without a collation.
-func uniqueFieldIndexes(unique []client.Unique, others []doc.Raw, collation doc.Raw) (indexes []doc.Raw, err error) {
+func uniqueFieldIndexes(unique []client.Unique, others []doc.Raw, order doc.Raw) (indexes []doc.Raw, err error) {
 	all := []doc.Ordered{{{Name: "v", Value: 2}, {Name: "key", Value: client.D{doc.FieldID: 1}}, {Name: "name", Value: "_id_"}}}
 	for _, u := range unique {
 		var key doc.Ordered
@@ -115,7 +116,7 @@ func uniqueFieldIndexes(unique []client.Unique, others []doc.Raw, collation doc.
 		}
 		indexes = append(indexes, raw)
 	}
-	indexes[0] = catalog.WithOption(indexes[0], "collation", collation)
+	indexes[0] = catalog.WithOption(indexes[0], "collation", collation.Whole(order))
 	return indexes, nil
 }
 
@@ -143,6 +144,9 @@ func describesUniqueField(index doc.Raw, u client.Unique) bool {
 func writeMetadataFile(ctx context.Context, path string, file metadataFile, collection string, options doc.Raw, indexes []doc.Raw) (err error) {
 	_, file.Name = splitName(collection)
 	file.Own = cmp.Or(file.Own, new(backup.Options))
+	if stored, ok := doc.Field(options, "collation"); ok {
+		options = catalog.WithOption(options, "collation", collation.Whole(stored))
+	}
 	if file.Options, err = doc.AppendExtendedJSON(nil, mongodb.WithCap(options, file.Own.Client()), doc.Canonical); err != nil {
 		return exit.Refusedf("the options of %s: %w", collection, err)
 	}

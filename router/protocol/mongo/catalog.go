@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -315,7 +316,8 @@ func (c *call) listings(ctx context.Context, list []api.Descriptor) ([]doc.Order
 		_, name := catalog.Namespace(v.Name)
 		d := doc.Ordered{{Name: "name", Value: name}, {Name: "type", Value: "view"}}
 		if _, on := catalog.Namespace(v.On); !c.flag("nameOnly") && v.On != "" {
-			d = append(d, doc.E{Name: "options", Value: catalog.ViewOptions(on, v.Pipeline, v.Collation)}, doc.E{Name: "info", Value: doc.Ordered{{Name: "readOnly", Value: true}}})
+			options := catalog.ViewOptions(on, v.Pipeline, collation.Whole(v.Collation))
+			d = append(d, doc.E{Name: "options", Value: options}, doc.E{Name: "info", Value: doc.Ordered{{Name: "readOnly", Value: true}}})
 		}
 		all = append(all, d)
 	}

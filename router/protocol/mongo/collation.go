@@ -22,7 +22,7 @@ func listedCollation(v doc.Raw) (doc.Raw, error) {
 	if order == nil {
 		return nil, nil
 	}
-	return doc.Form2.Marshal(wholeCollation(v))
+	return collation.Whole(v), nil
 }
 
 // withCollation adds a valid collation to options or to the definition of an index, unless it is the simple one.

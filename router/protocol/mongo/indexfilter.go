@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/catalog"
@@ -56,7 +57,7 @@ func collationKey(v doc.Raw) string {
 	if len(v) == 0 || simpleCollation(v) {
 		return ""
 	}
-	whole, _ := doc.Form2.Marshal(wholeCollation(v)) // has been decoded from BSON
+	whole := collation.Whole(v)
 	return string(whole)
 }
 
@@ -169,7 +170,7 @@ func runSetFilter(c *call, d *api.Descriptor, _ *reply) error {
 	}
 	listed := doc.Ordered{{Name: "query", Value: c.get("query")}, {Name: "sort", Value: c.checkedMap("sort")}, {Name: "projection", Value: c.checkedMap("projection")}}
 	if c.has("collation") {
-		listed = append(listed, doc.E{Name: "collation", Value: wholeCollation(c.get("collation"))})
+		listed = append(listed, doc.E{Name: "collation", Value: collation.Whole(c.get("collation"))})
 	}
 	filter, err := doc.Form2.Marshal(append(listed, doc.E{Name: "indexes", Value: indexes}))
 	if err != nil {

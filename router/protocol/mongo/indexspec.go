@@ -396,7 +396,7 @@ func (s *indexSpec) kept() (doc.Raw, error) {
 			if simpleCollation(one.value) {
 				continue
 			}
-			value = wholeCollation(one.value)
+			value = collation.Whole(one.value)
 		}
 		if !slices.Contains(ignoredOptions, one.name) {
 			kept = append(kept, doc.E{Name: one.name, Value: value})
@@ -410,23 +410,6 @@ func (s *indexSpec) kept() (doc.Raw, error) {
 		definition = catalog.WithUniqueness(definition, false, true)
 	}
 	return definition, err
-}
-
-// wholeCollation is a collation with all its options.
-func wholeCollation(v doc.Raw) doc.Ordered {
-	all := doc.Ordered{
-		{Name: "locale", Value: ""}, {Name: "caseLevel", Value: false}, {Name: "caseFirst", Value: "off"}, {Name: "strength", Value: 3},
-		{Name: "numericOrdering", Value: false}, {Name: "alternate", Value: "non-ignorable"}, {Name: "maxVariable", Value: "punct"},
-		{Name: "normalization", Value: false}, {Name: "backwards", Value: false}, {Name: "version", Value: "57.1"},
-	}
-	for i := range all {
-		if given, ok := doc.Field(v, all[i].Name); ok && !isNull(given) && all[i].Name != "version" {
-			if all[i].Value = given; isNumber(given) {
-				all[i].Value = wholeOf(given)
-			}
-		}
-	}
-	return all
 }
 
 func isGlobal(index doc.Raw) bool { return truth(fieldOf(index, "global")) }
