@@ -1873,7 +1873,12 @@ func (m *ConsumeRequest) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *ConsumerInfo) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 15)
+	n := 15
+	switch {
+	case len(m.CollectionState) != 0:
+		n = 16
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Name)
 	dst = msgp.AppendString(dst, m.Type)
 	dst = msgp.AppendString(dst, m.Collection)
@@ -1892,6 +1897,10 @@ func (m *ConsumerInfo) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendUint64(dst, m.DeadLetters)
 	dst = msgp.AppendUint64(dst, m.RetainedBytes)
 	dst = msgp.AppendUint64(dst, uint64(m.KeepSeconds))
+	if n == 15 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.CollectionState)
 	return dst
 }
 
@@ -1923,6 +1932,7 @@ func (m *ConsumerInfo) decode(r *reader) {
 	m.DeadLetters = r.uint64()
 	m.RetainedBytes = r.uint64()
 	m.KeepSeconds = r.uint32()
+	m.CollectionState = strings.Clone(r.string())
 	r.close(outer)
 }
 

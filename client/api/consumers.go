@@ -120,6 +120,12 @@ const (
 	ConsumerFailed   = "failed"   // its history has expired, or its collection was dropped
 )
 
+// States of a consumer's collection. Another collection may have taken its name.
+const (
+	SourceDropped = "dropped" // the remaining changes can be delivered
+	SourcePurged  = "purged"  // they are lost
+)
+
 // ConsumerInfo describes a consumer group or a sink.
 type ConsumerInfo struct {
 	Name        string   `json:"name"`
@@ -138,6 +144,8 @@ type ConsumerInfo struct {
 	// RetainedBytes estimates the old versions that are kept beyond the collection's retention, per replica.
 	RetainedBytes uint64 `json:"retainedBytes"`
 	KeepSeconds   uint32 `json:"keepSeconds"`
+	// CollectionState is SourceDropped or SourcePurged, or empty while the collection exists.
+	CollectionState string `wire:"optional" json:"collectionState,omitempty"`
 }
 
 // DeadLetter is an event that a sink's destination has rejected.

@@ -62,13 +62,12 @@ func (a *app) aggregate(c *cli.Context) error {
 	if a.tx != nil {
 		return a.aggregateInTx(c, pipeline, format)
 	}
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
+	run := func(ctx context.Context, db *client.DB) error {
 		opts = append(byServers(c, db, opts), client.Job(c.String("job")))
 		var stages []client.StageRun
 		if c.Bool("explain") {
 			opts = append(opts, client.StagesTo(&stages))
 		}
-		consumers := consumersOf(ctx, db, outTarget(pipeline))
 		stop := a.follow(ctx, db)
 		defer stop()
 		var all []client.Raw
@@ -79,7 +78,6 @@ func (a *app) aggregate(c *cli.Context) error {
 			all = append(all, r)
 		}
 		stop()
-		a.reportConsumers(consumers)
 		if err := a.columns(format, all); err != nil || !c.Bool("explain") {
 			return err
 		}
@@ -88,7 +86,11 @@ func (a *app) aggregate(c *cli.Context) error {
 		}
 		_, err := fmt.Fprint(a.Err, stagesText(stages))
 		return err
-	})
+	}
+	if endsWithOut(pipeline) {
+		run = a.reportingConsumers(run)
+	}
+	return a.withDB(c, run)
 }
 
 // columns prints results in an output format: json, table, csv or parquet.

@@ -207,8 +207,8 @@ func (a *app) branchDrop(c *cli.Context) error {
 	if !a.confirmed(c, "drop the branch "+name+" with all its collections? Type its name to confirm: ", name) {
 		return exit.Usagef("idb branch drop: that is not %q; nothing was dropped", name)
 	}
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
+	return a.withStream(c, a.reportingConsumers(func(ctx context.Context, db *client.DB) error {
 		err := db.DropBranch(ctx, name)
 		return a.sayDone(err, "dropped the branch %s", name)
-	})
+	}))
 }

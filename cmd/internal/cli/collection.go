@@ -407,15 +407,10 @@ func (a *app) collectionDrop(c *cli.Context) error {
 			return exit.Usagef("idb collection drop: %q is not %q; nothing was dropped", typed, name)
 		}
 	}
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		consumers := consumersOf(ctx, db, name)
-		if err := db.DropCollection(ctx, name); err != nil {
-			return err
-		}
-		a.say("dropped %s", name)
-		a.reportConsumers(consumers)
-		return nil
-	})
+	return a.withDB(c, a.reportingConsumers(func(ctx context.Context, db *client.DB) error {
+		err := db.DropCollection(ctx, name)
+		return a.sayDone(err, "dropped %s", name)
+	}))
 }
 
 // timeText is a timestamp's time, in UTC to the millisecond.

@@ -155,6 +155,9 @@ func (a *app) listConsumers(c *cli.Context, only string, head []string, columns 
 		t := table{head: append([]string{"NAME", "COLLECTION", "STATE", "DELIVERED", "PENDING", "LAG", "RETAINED"}, head...)}
 		for _, i := range all {
 			lag := (time.Duration(i.LagMillis) * time.Millisecond).Round(100 * time.Millisecond)
+			if i.CollectionState != "" {
+				i.Collection += " (" + i.CollectionState + ")"
+			}
 			row := []string{i.Name, i.Collection, i.State, display.Thousands(int64(i.Delivered)), display.Thousands(int64(i.Pending)), lag.String(), columnBytes(i.RetainedBytes)}
 			t.rows = append(t.rows, append(row, columns(&i)...))
 		}

@@ -18,30 +18,57 @@ import (
 // listingTimeout bounds the time that a report adds to a command.
 const listingTimeout = 2 * time.Second
 
-// consumersOf returns the working consumer groups and sinks of a collection. Call it before the collection is
-// dropped or replaced, because afterwards they cannot be told from those of its successor.
-func consumersOf(ctx context.Context, db *client.DB, collection string) []client.ConsumerInfo {
-	if collection == "" {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, listingTimeout)
-	defer cancel()
-	all, _ := db.Consumers(ctx)
-	return slices.DeleteFunc(all, func(c client.ConsumerInfo) bool {
-		return c.Collection != collection || c.State == api.ConsumerFailed
+// connectedAction is what a command does with its connection.
+type connectedAction = func(context.Context, *client.DB) error
+
+// reportingConsumers makes an action name the consumer groups and sinks whose collection it drops or purges.
+func (a *app) reportingConsumers(action connectedAction) connectedAction {
+	return afterConsumerChanges(action, func(c *client.ConsumerInfo) {
+		if c.CollectionState == api.SourcePurged {
+			a.reportPurged(c)
+		} else {
+			a.reportConsumer(c, "it delivers the remaining changes and fails (drop it only then; see docs/cdc.md)")
+		}
 	})
 }
 
-// reportConsumers names the consumers of a collection that was dropped or replaced.
-func (a *app) reportConsumers(consumers []client.ConsumerInfo) {
-	for _, c := range consumers {
-		kind := "consumer group"
-		if c.Type == api.ConsumerSink {
-			kind = "sink"
+// afterConsumerChanges returns an action that also passes on each consumer that has lost its collection meanwhile.
+func afterConsumerChanges(action connectedAction, report func(*client.ConsumerInfo)) connectedAction {
+	return func(ctx context.Context, db *client.DB) error {
+		before := map[string]string{}
+		for _, c := range visibleConsumers(ctx, db) {
+			before[c.Name] = c.CollectionState
 		}
-		a.say("the %s %s does not follow a new collection %s: it delivers the remaining changes and fails "+
-			"(drop it, and create it again)", kind, c.Name, display.Printable(c.Collection))
+		err := action(ctx, db) // one that fails may have done a part
+		if len(before) == 0 {
+			return err
+		}
+		for _, c := range visibleConsumers(ctx, db) {
+			if was, existed := before[c.Name]; existed && was != c.CollectionState && c.CollectionState != "" {
+				report(&c)
+			}
+		}
+		return err
 	}
+}
+
+func visibleConsumers(ctx context.Context, db *client.DB) []client.ConsumerInfo {
+	ctx, cancel := context.WithTimeout(ctx, listingTimeout)
+	defer cancel()
+	all, _ := db.Consumers(ctx)
+	return all
+}
+
+func (a *app) reportPurged(c *client.ConsumerInfo) {
+	a.reportConsumer(c, "it fails, and its undelivered changes are lost (see docs/cdc.md)")
+}
+
+func (a *app) reportConsumer(c *client.ConsumerInfo, consequence string) {
+	kind := "consumer group"
+	if c.Type == api.ConsumerSink {
+		kind = "sink"
+	}
+	a.say("the %s %s does not follow a new collection %s: %s", kind, c.Name, display.Printable(c.Collection), consequence)
 }
 
 // reportPlugins names the plugins whose hooks, triggers or merge functions did not follow a rename.
@@ -72,24 +99,12 @@ func leavesHandler(r *api.PluginRelease, from, to string) bool {
 	})
 }
 
-// outTarget returns the collection that a pipeline replaces, or "".
-func outTarget(pipeline doc.Raw) string {
+// endsWithOut reports whether a pipeline replaces a collection.
+func endsWithOut(pipeline doc.Raw) bool {
 	var last doc.Raw
 	for it := pipeline.Iter(); it.Next(); {
 		last = it.Value()
 	}
-	var name string
-	var qualified struct {
-		DB   string `idb:"db"`
-		Coll string `idb:"coll"`
-	}
-	switch spec, ok := doc.Field(last, "$out"); {
-	case !ok:
-		return ""
-	case spec.Decode(&name) == nil:
-		return name
-	case spec.Decode(&qualified) == nil:
-		return qualified.DB + "." + qualified.Coll
-	}
-	return ""
+	_, found := doc.Field(last, "$out")
+	return found
 }

@@ -39,6 +39,12 @@ func TestReportsConsumersLeftBehind(t *testing.T) {
 		{"collection rename shop.d shop.x", ""},
 		{"collection rename shop.f shop.g --replace", "of-g"},
 		{"collection drop shop.g --yes", "of-f"},
+		{`aggregate shop.a [{"$out":"shop.job"}] --job once`, ""},
+		{"consumer create of-job shop.job", ""},
+		{`aggregate shop.a [{"$out":"shop.job"}] --job once`, ""},
+		{"collection drop shop.b --yes", ""},
+		{"collection drop shop.x --yes", "of-e"},
+		{"collection undrop shop.x", ""},
 	} {
 		said := run(x.line)
 		want := min(len(x.reported), 1)
@@ -62,6 +68,35 @@ func TestReportsConsumersLeftBehind(t *testing.T) {
 	if said := run("collection drop shop.i --yes"); !strings.Contains(said, "of-i") || strings.Contains(said, "hidden") {
 		t.Errorf("a narrow role: %s", said)
 	}
+}
+
+// A report says whether the undelivered changes are lost, and the list marks the consumer.
+func TestReportsLostChanges(t *testing.T) {
+	t.Parallel()
+	r := newRestoreRig(t)
+	const (
+		remaining = ": it delivers the remaining changes"
+		lost      = ": it fails, and its undelivered changes are lost"
+	)
+	r.run(`put a 1 {"k":1}`)
+	r.run(`put b 1 {}`)
+	for _, view := range strings.Fields("rebuilt replaced dropped") {
+		r.run(`view create %s a [{"$group":{"_id":"$k"}}] --materialized`, view)
+		r.run("consumer create of-%s %s", view, view)
+	}
+	r.prints(r.run("view rebuild rebuilt"), "of-rebuilt does not follow a new collection rebuilt"+lost)
+	r.prints(r.run(`view create replaced a [{"$group":{"_id":1}}] --materialized --replace`), "replaced"+lost)
+	r.prints(r.run("view drop dropped"), "of-dropped does not follow a new collection dropped"+remaining)
+
+	r.run("consumer create of-b b")
+	r.run("sink create files b %s", t.TempDir())
+	r.prints(r.run("collection drop b --yes"), "sink files does not follow a new collection b"+remaining)
+	r.run(`put b 2 {}`)
+	r.prints(r.run("consumer list"), "b (dropped)")
+	r.prints(r.run("consumer list -o json"), `"collectionState":"dropped"`)
+	r.prints(r.exits(exit.Conflict, "consumer create of-b b"), "reads an earlier collection")
+	r.prints(r.exits(exit.Refused, "sink create files b %s --replace", t.TempDir()), "the dropped collection b")
+	r.prints(r.run("collection purge b"), "of-b does not follow a new collection b"+lost)
 }
 
 // A rename names a plugin only if one of its handlers loses the collection.

@@ -19,7 +19,8 @@ func (a *app) viewRebuildCommand() *cli.Command {
 		Name: "rebuild", ArgsUsage: "VIEW",
 		Usage: "compute a materialized view again",
 		Description: `Computes a materialized view from its source. Readers see the previous result until the
-new one is complete. From then on the view runs with your permissions.
+new one is complete. From then on the view runs with your permissions. Its consumer groups
+and sinks then fail, and lose their undelivered changes.
 
 Examples:
   idb view rebuild totals`,
@@ -64,13 +65,15 @@ func (a *app) createMaterialized(c *cli.Context, v client.View) error {
 
 // buildView starts the build of a view, and waits for it.
 func (a *app) buildView(c *cli.Context, start func(context.Context, *client.DB) error) error {
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
+	build := func(ctx context.Context, db *client.DB) error {
 		err := start(ctx, db)
 		if err == nil && !c.Bool("no-wait") {
 			_, err = db.AwaitView(ctx, c.Args().First())
 		}
 		return err
-	})
+	}
+	// The previous result is purged just after the view has become current.
+	return a.withStream(c, afterConsumerChanges(build, a.reportPurged))
 }
 
 func (a *app) viewStatus(c *cli.Context) error {

@@ -219,9 +219,14 @@ func upOptions(c *cli.Context) (files []migrate.Migration, o migrate.UpOptions, 
 }
 
 func (a *app) withMigrator(c *cli.Context, do func(context.Context, *migrate.Migrator) error) error {
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		return do(ctx, migrate.New(db, migrate.Options{Records: c.String("records"), Branch: c.String("branch"), NoCheck: c.Bool("no-check")}))
-	})
+	return a.withStream(c, migrating(c, do))
+}
+
+func migrating(c *cli.Context, do func(context.Context, *migrate.Migrator) error) connectedAction {
+	o := migrate.Options{Records: c.String("records"), Branch: c.String("branch"), NoCheck: c.Bool("no-check")}
+	return func(ctx context.Context, db *client.DB) error {
+		return do(ctx, migrate.New(db, o))
+	}
 }
 
 func (a *app) migrateUp(c *cli.Context) error {

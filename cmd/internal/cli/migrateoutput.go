@@ -35,7 +35,7 @@ func (l *statusLine) set(text func(columns int) string) { l.text.Store(&text) }
 
 // runSteps shows the progress of each step, and prints its result when it ends.
 func (a *app) runSteps(c *cli.Context, nothing string, do func(context.Context, *migrate.Migrator) ([]migrate.Event, error)) error {
-	return a.withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
+	run := migrating(c, func(ctx context.Context, m *migrate.Migrator) error {
 		var (
 			line     = a.startStatusLine()
 			before   uint64 // what the job had done when since began
@@ -81,6 +81,7 @@ func (a *app) runSteps(c *cli.Context, nothing string, do func(context.Context, 
 		}
 		return printing
 	})
+	return a.withStream(c, a.reportingConsumers(run))
 }
 
 // examinedText is the status line of a plan.

@@ -64,14 +64,12 @@ func (a *app) collectionRename(c *cli.Context) error {
 	if c.Bool("replace") && c.Bool("swap") {
 		return exit.Usagef("idb collection rename: give --replace or --swap, not both")
 	}
-	return a.withDB(c, func(ctx context.Context, db *client.DB) (err error) {
+	return a.withDB(c, a.reportingConsumers(func(ctx context.Context, db *client.DB) (err error) {
 		done := "renamed %s to %s"
-		var consumers []client.ConsumerInfo
 		switch {
 		case c.Bool("swap"):
 			done, err = "swapped %s and %s", db.SwapCollections(ctx, from, to)
 		case c.Bool("replace"):
-			consumers = consumersOf(ctx, db, to)
 			_, err = db.ReplaceCollection(ctx, from, to)
 		default:
 			_, err = db.RenameCollection(ctx, from, to)
@@ -80,10 +78,9 @@ func (a *app) collectionRename(c *cli.Context) error {
 			return err
 		}
 		a.say(done, from, to)
-		a.reportConsumers(consumers)
 		a.reportPlugins(ctx, db, from, to, c.Bool("swap"))
 		return nil
-	})
+	}))
 }
 
 // droppedID returns --id; 0 if it is not given.
@@ -114,10 +111,10 @@ func (a *app) collectionPurge(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
+	return a.withDB(c, a.reportingConsumers(func(ctx context.Context, db *client.DB) error {
 		err := db.PurgeCollection(ctx, c.Args().First(), id)
 		return a.sayDone(err, "purged %s", c.Args().First())
-	})
+	}))
 }
 
 // droppedView is a line of idb collection list --dropped.

@@ -62,7 +62,7 @@ Examples:
 Examples:
   idb view drop open`,
 				Flags:  clientFlags(),
-				Action: a.withName((*client.DB).DropView),
+				Action: a.viewDrop,
 			},
 		},
 	}
@@ -83,6 +83,12 @@ func (a *app) viewCreate(c *cli.Context) error {
 		}
 		return db.CreateView(ctx, v)
 	})
+}
+
+func (a *app) viewDrop(c *cli.Context) error {
+	return a.withDB(c, a.reportingConsumers(func(ctx context.Context, db *client.DB) error {
+		return db.DropView(ctx, c.Args().First())
+	}))
 }
 
 func (a *app) viewList(ctx context.Context, c *cli.Context, db *client.DB) error {

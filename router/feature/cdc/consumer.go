@@ -234,14 +234,26 @@ func (c *consumer) release(ctx context.Context) error {
 	return err
 }
 
+// source returns the collection, and its api.ConsumerInfo.CollectionState.
+func (c *consumer) source() (source placement.Collection, state string) {
+	source, exists := c.e.Opts.Placement.View().CollectionByID(c.Collection)
+	switch {
+	case !exists || len(source.Pending) > 0:
+		return source, api.SourcePurged
+	case source.DroppedAt != 0 && source.Renaming == nil:
+		return source, api.SourceDropped
+	}
+	return source, ""
+}
+
 // read returns the next changes that a session may read. Of the request it takes the start, the limits and
 // NoBody. It fails after the last change of a dropped collection.
 func (c *consumer) read(ctx context.Context, s *engine.Session, req api.WatchRequest) (*feed.Page, error) {
-	source, exists := c.e.Opts.Placement.View().CollectionByID(c.Collection)
-	if !exists || len(source.Pending) > 0 {
+	source, state := c.source()
+	if state == api.SourcePurged {
 		return nil, api.Refuse(api.CodeCollectionNotFound, "consumer %s: collection %s was purged, with any undelivered changes (drop the consumer)", c.Name, c.collection())
 	}
-	dropped := source.DroppedAt != 0 && source.Renaming == nil
+	dropped := state == api.SourceDropped
 	if dropped {
 		req.WaitMillis = 0
 	}

@@ -1,6 +1,7 @@
 package cdc
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/hex"
@@ -151,12 +152,20 @@ func createConsumer(ctx context.Context, s *engine.Session, req *api.ConsumersRe
 	if err != nil {
 		return nil, err
 	}
+	old := s.Engine().Opts.Placement.View().Consumer(req.Name)
+	isOutdated := old != nil && old.Collection != entry.Collection && bytes.Equal(old.Spec, entry.Spec)
 	if !s.Engine().HasCollection(api.ConsumerRecords) {
 		if err := s.Engine().Own().EnsureCollection(auth.Itself(ctx), api.ConsumerRecords, consumerRecordsOptions); err != nil {
 			return nil, err
 		}
 	}
-	if err := proposeConsumer(ctx, s, req, entry); err != nil {
+	err = proposeConsumer(ctx, s, req, entry)
+	if isOutdated && router.CodeOf(err) == api.CodeConsumerExists { // the catalog's own message is replicated state
+		const text = "consumer %s exists with another definition: it reads an earlier collection of that name " +
+			"(choose another name, or drop it)"
+		return nil, api.Refuse(api.CodeConsumerExists, text, req.Name)
+	}
+	if err != nil {
 		return nil, err
 	}
 	c, err := findConsumer(ctx, s.Engine(), req.Name) // an equal one may have existed
@@ -193,7 +202,8 @@ func replacement(ctx context.Context, s *engine.Session, c *consumer, spec api.C
 	}
 	next, err := defineConsumer(ctx, s, c.Name, &spec)
 	if err == nil && next.Collection != c.Collection {
-		err = api.Refuse(api.CodeBadRequest, "sink %s reads %s, and cannot change its collection (create another sink)", c.Name, c.collection())
+		const text = "sink %s reads %s, and cannot change its collection (create another sink)"
+		err = api.Refuse(api.CodeBadRequest, text, c.Name, c.describeSource())
 	}
 	sink := *spec.Sink
 	sink.Snapshot = c.spec.Sink.Snapshot
@@ -201,6 +211,14 @@ func replacement(ctx context.Context, s *engine.Session, c *consumer, spec api.C
 	next.ID, next.Start, next.Spec = c.ID, c.Start, api.Append(nil, &spec)
 	c.spec = spec
 	return next, err
+}
+
+// describeSource names the collection, and distinguishes a dropped one from its successor.
+func (c *consumer) describeSource() string {
+	if _, state := c.source(); state != "" {
+		return "the " + state + " collection " + c.collection()
+	}
+	return c.collection()
 }
 
 func listConsumers(ctx context.Context, s *engine.Session, v *placement.View, name string) (*api.ConsumersReply, error) {
@@ -264,6 +282,7 @@ func (c *consumer) info() api.ConsumerInfo {
 	if c.IsSink() {
 		info.Type = api.ConsumerSink
 	}
+	_, info.CollectionState = c.source()
 	return info
 }
 
