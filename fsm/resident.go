@@ -54,6 +54,9 @@ type residents struct {
 	mu    sync.RWMutex
 	clock hlc.Timestamp // guarded by mu; of the last batch that was noted
 	view  *view         // guarded by mu; of that batch
+	// Guarded by mu. ownership counts the changes of the group's partitions, up to the view checked.
+	ownership uint64
+	checked   *view
 	// Guarded by mu. Each is in the order of the prefixes, none of which begins another one.
 	ofKeys, ofPrefixes []*resident
 }
@@ -67,8 +70,7 @@ type resident struct {
 
 	// Guarded by residents.mu.
 	floor      hlc.Timestamp
-	since      map[placement.PartitionID]placement.Epoch
-	checked    *view     // the last one that had those partitions
+	ownership  uint64    // that of residents when the copy was begun
 	data       Resident  // nil: it is being built, or has failed
 	failed     time.Time // when the build has failed
 	entries    int
@@ -220,18 +222,24 @@ func (v residentView) serves(at hlc.Timestamp) bool {
 	return v.data != nil && (at == 0 || at >= v.floor || mutant.On(mutant.ResidentTimeless))
 }
 
+// checkOwnershipLocked outdates all copies if a view has other partitions than that of the last search.
+func (all *residents) checkOwnershipLocked(now *view) {
+	if all.checked != now && all.checked != nil && !maps.Equal(all.checked.since, now.since) {
+		all.ownership++
+	}
+	all.checked = now
+}
+
 // residentOf returns the copy of some rows. If the caller is to build a new one, that is fresh. suits may be nil.
 func (m *Machine) residentOf(prefix string, byKey bool, suits func(Resident) bool) (v residentView, fresh *resident) {
 	all, now := &m.residents, m.view.Load()
 	all.mu.Lock()
 	defer all.mu.Unlock()
+	all.checkOwnershipLocked(now)
 	list := all.list(byKey)
 	at, r := findResident(*list, prefix)
 	if r != nil {
-		if r.checked != now && maps.Equal(r.since, now.since) {
-			r.checked, r.since = now, now.since
-		}
-		isUsable := r.checked == now && !r.mayRetry() && (r.data == nil || suits == nil || suits(r.data))
+		isUsable := r.ownership == all.ownership && !r.mayRetry() && (r.data == nil || suits == nil || suits(r.data))
 		if isUsable && r.data != nil {
 			v = r.viewLocked()
 		}
@@ -246,7 +254,7 @@ func (m *Machine) residentOf(prefix string, byKey bool, suits func(Resident) boo
 		}
 		m.dropResidentLocked(r) // so its memory is free for the next one
 	}
-	fresh = &resident{prefix: prefix, byKey: byKey, floor: all.clock, since: now.since, checked: now}
+	fresh = &resident{prefix: prefix, byKey: byKey, floor: all.clock, ownership: all.ownership}
 	*list = slices.Insert(*list, at, fresh)
 	return v, fresh
 }
