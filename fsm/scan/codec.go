@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -187,6 +188,8 @@ func (r *Result) DecodePeer(b []byte) error {
 	r.Passed, r.After, r.Inside = placement.PartitionID(d.Uvarint32()), d.Text(len(d.B)), d.Text(len(d.B))
 	unpackFlags(d.U8(), &p.Ordered, &p.Truncated, &p.Abandoned, &p.Learned)
 	p.Indexes, p.How, p.Details, p.Spent = d.Text(len(d.B)), d.Text(len(d.B)), d.Bytes(len(d.B)), d.Uvarint()
+	p.Indexes = strings.Clone(p.Indexes) // query statistics keep both, and must not retain b
+	p.How = strings.Clone(p.How)
 	keys := make([][]byte, d.Count(1, len(d.B)))
 	for i := range keys {
 		keys[i] = d.Bytes(len(d.B))
