@@ -68,7 +68,8 @@ func (a *app) reportConsumer(c *client.ConsumerInfo, consequence string) {
 	if c.Type == api.ConsumerSink {
 		kind = "sink"
 	}
-	a.say("the %s %s does not follow a new collection %s: %s", kind, c.Name, display.Printable(c.Collection), consequence)
+	collection := display.Printable(c.Collection)
+	a.say("the %s %s does not follow a new collection %s: %s", kind, c.Name, collection, consequence)
 }
 
 // reportPlugins names the plugins whose hooks, triggers or merge functions did not follow a rename.

@@ -124,7 +124,8 @@ func TestReportsPluginsLeftBehind(t *testing.T) {
 	} {
 		said := r.exits(exit.OK, "collection rename %s", x.args)
 		want := min(len(x.to), 1)
-		named := strings.Count(said, "plugin watch does not follow the rename to "+x.to+": its handlers stay with the name a")
+		report := "plugin watch does not follow the rename to " + x.to + ": its handlers stay with the name a"
+		named := strings.Count(said, report)
 		if named != want || strings.Count(said, "does not follow") != want {
 			t.Errorf("rename %s: want a report of %q\n%s", x.args, x.to, said)
 		}

@@ -317,7 +317,8 @@ func (c *call) listings(ctx context.Context, list []api.Descriptor) ([]doc.Order
 		d := doc.Ordered{{Name: "name", Value: name}, {Name: "type", Value: "view"}}
 		if _, on := catalog.Namespace(v.On); !c.flag("nameOnly") && v.On != "" {
 			options := catalog.ViewOptions(on, v.Pipeline, collation.Whole(v.Collation))
-			d = append(d, doc.E{Name: "options", Value: options}, doc.E{Name: "info", Value: doc.Ordered{{Name: "readOnly", Value: true}}})
+			d = append(d, doc.E{Name: "options", Value: options})
+			d = append(d, doc.E{Name: "info", Value: doc.Ordered{{Name: "readOnly", Value: true}}})
 		}
 		all = append(all, d)
 	}
