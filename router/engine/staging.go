@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/pipeline"
@@ -35,8 +36,9 @@ func nameHash(name string) string {
 
 // staging implements pipeline.Staging.
 type staging struct {
-	s    *Session
-	swap api.AlterRequest
+	s          *Session
+	swap       api.AlterRequest
+	references []reference.Reference // all, if some are suspended
 }
 
 // mayReplace checks the permissions of $out on its target.
@@ -87,19 +89,29 @@ func (d database) Stage(ctx context.Context, target string) (pipeline.Staging, e
 // StageUnchecked creates a temporary clone of a collection, whatever the collection and the permissions are.
 func (s *Session) StageUnchecked(ctx context.Context, target string) (pipeline.Staging, error) {
 	name := fmt.Sprintf("%s%s.%s.%s", stagingPrefix, nameHash(string(s.e.Opts.Self)), rand.Text()[:12], nameHash(target))
-	t := &staging{s, api.AlterRequest{Name: name, Action: api.AlterRename, To: target, Rename: api.RenameReplace}}
+	swap := api.AlterRequest{Name: name, Action: api.AlterRename, To: target, Rename: api.RenameReplace}
+	t := &staging{s: s, swap: swap}
 	s.e.staged.Store(name, nil)
 	clone := &placement.Clone{Request: s.e.NewRequestID(), Name: name, Source: target, Time: uint64(s.e.Opts.Clock.Now())}
 	created, err := s.ChangeNames(ctx, target, clone.Request, placement.Command{Clone: clone})
+	if err == nil {
+		t.swap.Number = created.Collection.ID
+		err = t.suspendSelfReferences(ctx)
+	}
 	if err != nil {
 		t.Close(ctx)
-		if e, ok := err.(*api.Error); ok && e.Code.Unknown() {
-			err = api.Refuse(api.CodeUnavailable, "%s: the temporary collection was not ready in time, and the target is unchanged (retry)", target)
-		}
-		return nil, err
+		return nil, t.notReady(err)
 	}
-	t.swap.Number = created.Collection.ID
 	return t, nil
+}
+
+// notReady converts the unknown outcome of a change of the temporary collection: the target is certainly unchanged.
+func (t *staging) notReady(err error) error {
+	if e, ok := err.(*api.Error); ok && e.Code.Unknown() {
+		return api.Refuse(api.CodeUnavailable,
+			"%s: the temporary collection was not ready in time, and the target is unchanged (retry)", t.swap.To)
+	}
+	return err
 }
 
 // Publish renames a temporary collection to its target, unless the target's definition has changed.

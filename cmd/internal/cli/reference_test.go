@@ -2,10 +2,12 @@ package cli
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
 
+	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
 	"github.com/impossibledb/idb/client"
@@ -73,6 +75,44 @@ func TestReferenceHoldsForEveryWrite(t *testing.T) {
 		t.Errorf("%d orders are left, %v", n, err)
 	}
 	r.must(m.Drop(ctx))
+}
+
+// The results of $out reference each other in a cycle that spans several batches, so no order of inserts is valid.
+func TestOutWithSelfReference(t *testing.T) {
+	t.Parallel()
+	r, ctx := newRestoreRig(t), t.Context()
+	r.shopWithReference()
+	r.run("reference add shop.orders next shop.orders --on-delete set-null")
+	references := r.run("reference list")
+	const results = 600
+	cycle := func(length int, customer string) []bson.D {
+		var docs []bson.D
+		for i := range results {
+			docs = append(docs, bsonOf("_id", fmt.Sprint(i), "next", fmt.Sprint((i+1)%length), "customer", customer))
+		}
+		return []bson.D{bsonOf("$documents", docs), bsonOf("$out", "orders")}
+	}
+	m := r.mongo()
+	for cause, pipeline := range map[string][]bson.D{
+		"shop.orders: next references a document that is not among the results": cycle(results+1, "ada"),
+		"shop.customers/bob, which does not exist":                              cycle(results, "bob"),
+	} {
+		_, err := m.Aggregate(ctx, pipeline)
+		if e, _ := errors.AsType[mongo.ServerError](err); e == nil || !e.HasErrorCodeWithMessage(121, cause) {
+			t.Errorf("got %v; want 121 with %q", err, cause)
+		}
+		r.run("get shop.orders o1")
+	}
+	r.must(errorOf(m.Aggregate(ctx, cycle(results, "ada"))))
+	r.run(`aggregate shop.orders [{"$set":{"copied":true}},{"$out":"shop.orders"}]`)
+	r.says(r.run(`count shop.orders {"copied":true}`), fmt.Sprint(results))
+	if got := r.run("reference list"); got != references {
+		t.Errorf("the references are\n%s\nwant\n%s", got, references)
+	}
+	r.says(r.exits(exit.Conflict, `aggregate shop.orders [{"$skip":1},{"$out":"shop.orders"}]`), "not among the results")
+	r.says(r.exits(exit.Conflict, `put shop.orders a {"next":"b"}`), "shop.orders/b")
+	r.run("delete shop.orders 1")
+	r.says(r.run("get shop.orders 0"), `"next":null`)
 }
 
 func TestReferenceIsCarried(t *testing.T) {

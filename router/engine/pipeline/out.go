@@ -17,6 +17,8 @@ type Staging interface {
 	// Swap is the rename that publishes it, for Database.Publish.
 	Swap() api.AlterRequest
 	Insert(ctx context.Context, items []api.WriteItem) ([]api.WriteResult, error)
+	// Check ends the inserts, and verifies the references among the documents.
+	Check(ctx context.Context) error
 	// Close drops the collection unless it was published.
 	Close(ctx context.Context)
 }
@@ -90,6 +92,9 @@ func (w *CollectionWriter) replace(ctx context.Context, collection string, docs 
 		}
 		defer staging.Close(ctx)
 		if err := w.fill(ctx, run, staging, docs); err != nil {
+			return err
+		}
+		if err := staging.Check(ctx); err != nil {
 			return err
 		}
 		if err := ctx.Err(); err != nil {

@@ -18,7 +18,7 @@ var circumstances = []operation{
 	{"migration: down after a new rule", downAfterRule, []string{"schema", "reference", "unique index"}},
 	{"undrop and a read of the past", readBeforeDrop, []string{"history retention"}},
 	{"backup after findAndModify", backupAfterFindAndModify, []string{"key vault"}},
-	{"$out under a standby", outUnderStandby, []string{"unique constraint", "unique index"}},
+	{"$out under a standby", outUnderStandby, []string{"reference to itself", "unique constraint", "unique index"}},
 	{"backlog of a standby", backlog, []string{"stream"}},
 	{"switchover to a slower clock", switchoverToSlowerClock, []string{"stream"}},
 	{"promotion and return of the primary", promotion, []string{"stream"}},
