@@ -34,7 +34,8 @@ type references struct {
 	view *placement.View
 	size *atomic.Int64 // see Transaction.evaluate
 
-	origin hook.Origin
+	origin   hook.Origin
+	isExempt Exemption
 
 	docs    []*evaluatedDoc // the request's, then those that references have affected
 	byKey   map[docKey]*evaluatedDoc
@@ -58,6 +59,8 @@ const noAction reference.Action = ""
 func (r *references) actionOf(c *placement.Collection, ref *reference.Reference) reference.Action {
 	action := ref.Action()
 	switch {
+	case r != nil && r.isExempt(c, ref):
+		return noAction
 	case r == nil || action == reference.Restrict:
 		return action
 	case r.origin.IsLink() && c.Replica: // the collection's owner runs the action, and sends the result
@@ -262,6 +265,7 @@ func (t *Transaction) enforceReferences(ctx context.Context, v *placement.View, 
 		searched: map[string]bool{}, required: map[docKey]link{}, consulted: map[placement.CollectionID]*placement.Collection{},
 	}
 	r.origin, r.rules = hook.WriterOf(ctx).Origin, map[placement.CollectionID]*access.Rules{}
+	r.isExempt = exemptionOf(ctx)
 	t.refs = r
 	for _, d := range docs {
 		r.byKey[d.key] = d
@@ -412,6 +416,9 @@ func (r *references) requireTargets() error {
 			return err
 		}
 		for _, l := range d.added {
+			if r.isExempt(d.coll, l.Reference) {
+				continue
+			}
 			if read == nil {
 				read = r.readSet()
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine/commit"
 	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -162,7 +163,7 @@ func (p *puller) attempt(ctx context.Context, all []transaction, finish func(*ba
 	if removes || p.link.Spec.Standby {
 		b.origin = hook.Mirror
 	}
-	return targets, p.commit(ctx, b)
+	return targets, p.commit(commit.WithExemption(ctx, p.isEnforcedBySource), b)
 }
 
 func (p *puller) lock(ctx context.Context, id api.RequestID, targets []*target) error {

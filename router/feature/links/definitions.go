@@ -135,6 +135,18 @@ func (f *follower) hasSchemaOfSource(c *placement.Collection) bool {
 	return own != nil && d != nil && bytes.Equal(own.Body, definition.PolicyBody(d, api.PolicySchema))
 }
 
+// isEnforcedBySource reports whether the source has a reference, and both of its collections are read-only here.
+// Then it holds once all changes have arrived, although no part of a large transaction may satisfy it.
+func (p *puller) isEnforcedBySource(c *placement.Collection, r *reference.Reference) bool {
+	target, exists := p.view().Collection(r.To)
+	source := p.source[c.Name]
+	if !c.Replica || !exists || !target.Replica || source == nil || p.source[r.To] == nil {
+		return false
+	}
+	theirs := reference.Find(reference.Of(source.Policies), r.Field)
+	return theirs != nil && theirs.To == r.To
+}
+
 // hasOnlyIndexesOfSource reports whether the source has each unique index and constraint of a collection.
 func (p *puller) hasOnlyIndexesOfSource(name string) bool {
 	c, exists := p.view().Collection(name)

@@ -41,7 +41,8 @@
 //
 // Read-only collections (Collection.Replica) are derived from the links, fenced like a policy, and enforced by a
 // hook. A link's commit runs no reference action in them (commit.ActionLimits), because the capture would take its
-// results for local writes. The promotion of a merging standby only lifts that, and its link keeps pulling.
+// results for local writes. Nor does it check the source's references between them (isEnforcedBySource). The promotion
+// of a merging standby only lifts that, and its link keeps pulling.
 //
 // Merge functions (merges.go) run at one cluster, as a job that follows the conflict records. It commits the result
 // as a local write, together with the record's removal. The ancestor is the newest earlier merge state that all sides
