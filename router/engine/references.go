@@ -26,10 +26,14 @@ func checkReferences(_ context.Context, s *Session, v *placement.View, collectio
 		if e := router.CheckName(r.To); e != nil {
 			return e
 		}
+		old := reference.Find(current, r.Field)
+		if r.State == reference.Failed && old == nil { // it is never enforced, and may name a temporary collection
+			continue
+		}
 		if !router.InDatabase("", r.To) || catalog.IsStored(r.To) {
 			return api.Refuse(api.CodeBadPolicy, "%s: the field %s cannot reference the system collection %s", collection, r.Field, r.To)
 		}
-		if old := reference.Find(current, r.Field); r.State == reference.Failed && old == nil || old != nil && old.To == r.To && old.OnDelete == r.OnDelete {
+		if old != nil && old.To == r.To && old.OnDelete == r.OnDelete {
 			continue
 		}
 		if e := s.e.Auth.Authorize(s.caller, api.KindAlter, &api.AlterRequest{Name: r.To, Action: api.AlterSetPolicy}); e != nil {

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/reference"
@@ -16,10 +17,15 @@ import (
 func (t *staging) suspendSelfReferences(ctx context.Context) error {
 	c, _ := t.s.e.Opts.Placement.View().CollectionByID(placement.CollectionID(t.swap.Number))
 	isSelf := func(r reference.Reference) bool { return r.To == c.Name }
-	if !slices.ContainsFunc(c.References(), isSelf) {
+	if !slices.ContainsFunc(c.AllReferences(), isSelf) {
 		return nil
 	}
 	t.references = c.AllReferences()
+	for i, r := range t.references {
+		if isSelf(r) && r.State == reference.Failed { // it would not follow the rename
+			t.references[i].To = t.swap.To
+		}
+	}
 	return t.setReferences(ctx, slices.DeleteFunc(c.AllReferences(), isSelf))
 }
 
@@ -55,5 +61,8 @@ func (t *staging) setReferences(ctx context.Context, all []reference.Reference) 
 	change := api.PolicyChange{Kind: api.PolicyReferences, Body: reference.Encode(all)}
 	set := &placement.SetPolicy{Request: id, Collection: t.swap.Name, Change: change, Time: id.Time}
 	_, err := t.s.ChangeNames(ctx, t.swap.To, id, placement.Command{SetPolicy: set})
+	if e, ok := err.(*api.Error); ok && !e.Code.Unknown() {
+		return api.Refuse(e.Code, "%s", strings.ReplaceAll(e.Message, t.swap.Name, t.swap.To))
+	}
 	return t.notReady(err)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
@@ -289,4 +290,32 @@ func TestTTLIndexFollowsReferences(t *testing.T) {
 			t.Errorf("%s: the TTL index is of %d, and the reference of %d", load, expiring, referenced)
 		}
 	}
+}
+
+func TestFailedSelfReference(t *testing.T) {
+	t.Parallel()
+	r, dir := newRestoreRig(t), t.TempDir()
+	r.shopWithReference()
+	r.run(`put shop.orders o2 {"next":"missing"}`)
+	r.exits(exit.Conflict, "reference add shop.orders next shop.orders")
+	references := r.run("reference list")
+	r.run(`aggregate shop.orders [{"$out":"shop.orders"}]`)
+	if got := r.run("reference list"); got != references {
+		t.Errorf("the references are\n%s\nwant\n%s", got, references)
+	}
+	r.run("export --folder %s", dir)
+	r.says(newRestoreRig(t).run("import --folder %s", dir), "the reference of next is skipped")
+
+	// Release 0.3.0 left the name of the temporary collection. That must not block the other references.
+	body := reference.Encode([]reference.Reference{
+		{Field: "customer", To: "shop.customers", OnDelete: reference.Cascade},
+		{Field: "next", To: "system.tmp.out.a", OnDelete: reference.Restrict, State: reference.Failed},
+	})
+	r.must(errorOf(r.db.Collection("shop.orders").SetPolicy(t.Context(), api.PolicyChange{
+		Kind: api.PolicyReferences, Body: body,
+	})))
+	r.run("backup create %s/backup", dir)
+	restored := newRestoreRig(t)
+	restored.run("backup restore %s/backup", dir)
+	restored.exits(exit.Conflict, `put shop.orders o3 {"customer":"bob"}`)
 }

@@ -211,7 +211,9 @@ func (m *Importer) addReferences(ctx context.Context, p definition.Change, jobs 
 		policies, err := coll.Policies(ctx)
 		r.IgnorePolicy = !slices.Contains(reference.Checked(policies), r.Field) // the exported ones were set before
 		switch old := reference.Find(reference.Of(policies), r.Field); {
-		case err != nil || r.State == reference.Failed:
+		case err != nil:
+		case r.State == reference.Failed:
+			m.say("%s: the reference of %s is skipped because its check failed", p.Name, r.Field)
 		case old != nil && (old.To != r.To || old.OnDelete != r.OnDelete):
 			err = errors.New("the field has a different one")
 		case old == nil && !slices.ContainsFunc(jobs, func(j importJob) bool { return j.collection == r.To }):

@@ -117,6 +117,9 @@ func (j referenceJob) end(ctx context.Context, failed string) error {
 }
 
 func (j referenceJob) Cancel(context.Context, *api.JobInfo) (string, error) {
+	if api.IsTemporary(j.c.Name) {
+		return "", api.Refuse(api.CodeBadRequest, "the check is a part of $out or of a branch (cancel that job)")
+	}
 	return "", api.Refuse(api.CodeBadRequest, "the check runs as long as its reference exists (run idb reference drop %s FIELD)", j.c.Name)
 }
 
