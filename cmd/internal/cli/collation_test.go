@@ -132,6 +132,7 @@ func TestDefaultCollation(t *testing.T) {
 
 	r.run("backup create %s/b", dir)
 	r.run("export --folder %s/e --format bson shop.c", dir)
+	r.says(r.run("export shop.c --file %s/c.jsonl", dir), "omits the default collation")
 	for _, restore := range []string{"backup restore %s/b --collection shop.c", "import --folder %s/e"} {
 		r.must(r.db.DropCollection(ctx, "shop.c"))
 		r.run(restore, dir)

@@ -157,6 +157,10 @@ func (e *Exporter) Export(ctx context.Context, collection, path string) error {
 	if e.Format == FormatLines {
 		run.behindFirst = appendCopied(nil, d.Collection.Options)
 	}
+	hasMetadata := e.inFolder || !slices.Contains([]string{FormatLines, FormatCSV, FormatParquet}, e.Format)
+	if !hasMetadata && d.Policy(api.PolicyCollation) != nil {
+		e.say("%s: warning: the export omits the default collation (--folder keeps it)", collection)
+	}
 	if path == "" || path == "-" {
 		if e.OutIsTerminal {
 			run.behindFirst = nil // nothing is copied, and blanks only scroll
@@ -174,7 +178,6 @@ func (e *Exporter) Export(ctx context.Context, collection, path string) error {
 		size, err = run.write(ctx, w)
 		return err
 	})
-	hasMetadata := e.inFolder || !slices.Contains([]string{FormatLines, FormatCSV, FormatParquet}, e.Format)
 	if err == nil && hasMetadata {
 		err = run.writeMetadata(ctx, path, &d)
 	}
