@@ -42,7 +42,23 @@ const addToScore = `steps:
 // Then it finishes the expansion, and applies and undoes an update that is not idempotent. It kills the jobs'
 // nodes, and checks every document after each stage.
 func TestMigrationUnderLoad(t *testing.T) {
-	m := newMigration(t, 4000, 50) // jobs yield to the foreground, so a higher rate makes the test much longer
+	// On a fast machine, a small job ends before its kills. Only a run with all kills counts.
+	for _, documents := range []int{4000, 16_000, 64_000} {
+		complete := false
+		t.Run(fmt.Sprint(documents), func(t *testing.T) {
+			m := newMigration(t, documents, 50) // jobs yield to the foreground, so a higher rate takes much longer
+			m.endedEarly = t.Skipf
+			testMigration(t, m)
+			complete = true
+		})
+		if complete || t.Failed() {
+			return
+		}
+	}
+	t.Fatal("at every size, a job ended before its kills")
+}
+
+func testMigration(t *testing.T, m *migration) {
 	m.split(2)
 	m.undoSplit()
 
@@ -84,11 +100,13 @@ type migration struct {
 	t   testing.TB
 	c   *Cluster
 	dir string
+
+	endedEarly func(format string, args ...any) // ends the test if a job has ended before its kills
 }
 
 func newMigration(t testing.TB, documents, rate int) *migration {
 	c := start(t, Options{Shards: 8})
-	m := &migration{&people{db: dial(t, c), rate: rate, names: make([]int, documents)}, t, c, t.TempDir()}
+	m := &migration{&people{db: dial(t, c), rate: rate, names: make([]int, documents)}, t, c, t.TempDir(), t.Fatalf}
 	m.must(m.load(t.Context()))
 	m.must(os.WriteFile(filepath.Join(m.dir, "1_split_name.yaml"), []byte(splitName), 0o644))
 	return m
@@ -132,7 +150,7 @@ func (m *migration) migrate(kills int, args ...string) waits {
 	taken, failed := stop()
 	m.must(errors.Join(err, killing, failed))
 	if len(killed) < kills {
-		m.t.Fatalf("the job ended after %d of %d kills: use more documents", len(killed), kills)
+		m.endedEarly("the job ended after %d of %d kills: use more documents", len(killed), kills)
 	}
 	summary, _, _ := strings.Cut(taken.String(), "\n")
 	m.t.Logf("%s with %d kills: %.1f s\n\t%s\n\t%s",
