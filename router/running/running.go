@@ -28,6 +28,8 @@ type Set struct {
 	last   uint64
 	all    map[uint64]*Query // by number; guarded by mu
 	paused map[Place]*Query  // guarded by mu
+
+	canceled []string // cursor IDs, the oldest first; guarded by mu
 }
 
 // New makes a Set for a node.
@@ -39,6 +41,7 @@ func New(node string) *Set {
 type Place struct {
 	Query, Time uint64 // a hash of the query, and the snapshot that it reads
 	Client      string
+	CursorID    string // empty below cluster level 5
 }
 
 // Info says what a query is.
@@ -60,6 +63,7 @@ type Query struct {
 
 	// Guarded by set.mu.
 	number        uint64
+	cursorID      string // if it has one, it is listed under that
 	cancel        context.CancelFunc
 	start         time.Time
 	before, given uint64    // by requests before this one
@@ -90,7 +94,14 @@ func (q *Query) ID() string {
 	return q.idLocked()
 }
 
-func (q *Query) idLocked() string { return q.set.node + ":" + strconv.FormatUint(q.number, 10) }
+func (q *Query) idLocked() string {
+	if q.cursorID != "" {
+		return q.cursorID
+	}
+	return q.localIDLocked()
+}
+
+func (q *Query) localIDLocked() string { return q.set.node + ":" + strconv.FormatUint(q.number, 10) }
 
 // Looked says at how many documents this request has looked so far.
 func (q *Query) Looked(n uint64) {
@@ -121,7 +132,7 @@ func (q *Query) End() {
 	}
 }
 
-// Pause keeps the query for a while: its client will ask for more at this place.
+// Pause keeps the query for a while, unless it is canceled: its client will ask for more at this place.
 func (q *Query) Pause(at Place) {
 	if q == nil {
 		return
@@ -129,7 +140,11 @@ func (q *Query) Pause(at Place) {
 	s := q.set
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if q.Ended() {
+		return
+	}
 	s.forgetLocked()
+	q.cursorID = at.CursorID
 	if same := s.paused[at]; same != nil { // asked twice at a time: one of them stands for both
 		delete(s.paused, at)
 		delete(s.all, same.number)
@@ -142,8 +157,9 @@ func (q *Query) Pause(at Place) {
 
 // forgetLocked takes out queries whose clients have not asked for more.
 func (s *Set) forgetLocked() {
+	now := s.now()
 	for at, q := range s.paused {
-		if s.now().Sub(q.pausedAt) > patience {
+		if now.Sub(q.pausedAt) > patience {
 			delete(s.paused, at)
 			delete(s.all, q.number)
 		}
@@ -157,6 +173,10 @@ func (q *Query) Resume(at Place) {
 	}
 	q.set.mu.Lock()
 	defer q.set.mu.Unlock()
+	q.cursorID = at.CursorID
+	if slices.Contains(q.set.canceled, at.CursorID) {
+		q.cancelLocked()
+	}
 	before := q.set.paused[at]
 	if before == nil {
 		return
@@ -167,9 +187,13 @@ func (q *Query) Resume(at Place) {
 	q.before, q.given = before.before+before.looked.Load(), before.given+before.gave.Load()
 	q.set.all[q.number] = q
 	if before.Ended() {
-		q.ended.Store(true)
-		q.cancel()
+		q.cancelLocked()
 	}
+}
+
+func (q *Query) cancelLocked() {
+	q.ended.Store(true)
+	q.cancel()
 }
 
 // Again lists a query that has ended once more, in place of the one that goes on with it.
@@ -221,8 +245,8 @@ func (q *Query) tellLocked() api.RunningQuery {
 	}
 }
 
-// Cancel ends the query with an ID. A paused one ends when its client asks for more. It gives
-// the query; false: there is none.
+// Cancel ends the query with an ID that is no cursor ID. A paused one ends when its client asks for more.
+// It gives the query; false: there is none.
 func (s *Set) Cancel(id string) (api.RunningQuery, bool) {
 	if s == nil {
 		return api.RunningQuery{}, false
@@ -231,9 +255,8 @@ func (s *Set) Cancel(id string) (api.RunningQuery, bool) {
 	defer s.mu.Unlock()
 	s.forgetLocked()
 	for _, q := range s.all {
-		if q.idLocked() == id {
-			q.ended.Store(true)
-			q.cancel()
+		if q.localIDLocked() == id {
+			q.cancelLocked()
 			return q.tellLocked(), true
 		}
 	}

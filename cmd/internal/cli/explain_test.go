@@ -129,6 +129,10 @@ n2:18  find orders {}
 	if n := lookedBy(nodes, ownName); n != 4_310_000 {
 		t.Errorf("this process has looked at %d documents", n)
 	}
+	older := client.NodeRunning{Node: "n3", Queries: []client.RunningQuery{{ID: "n3:1", Micros: 5_000_000}}}
+	if all := oldestFirst(append(nodes, older)); all[0].ID != "n2:17" || all[1].ID != "n3:1" || all[2].ID != "n2:18" {
+		t.Errorf("the queries of two nodes: %+v", all)
+	}
 	if got := runningText(nodes[:1]); got != "no running queries\n" {
 		t.Error(got)
 	}

@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -23,8 +25,8 @@ func (a *app) runningCommands() []*cli.Command {
 		Name:  "list",
 		Usage: "list the running queries on all nodes",
 		Description: `Lists the running queries, oldest first, with their duration, client, documents
-examined and documents returned. Literal values are replaced by ?. A query with an
-idle cursor stays listed for 10 seconds. The exit code is 9 if a node did not
+examined and documents returned. Literal values are replaced by ?. Most finds with an
+idle cursor stay listed for 10 seconds. The exit code is 9 if a node did not
 respond.
 
 Examples:
@@ -70,16 +72,15 @@ func (a *app) runningList(ctx context.Context, c *cli.Context, db *client.DB) er
 			return err
 		}
 	}
-	var missing []string
-	for _, n := range nodes {
-		for _, q := range n.Queries {
-			if format != "json" {
-				break
-			}
-			if err := a.line(runningView{q.ID, n.Node, q.Client, q.Collection, q.What, q.Shape, q.Micros, q.Docs, q.Found, q.Waiting}); err != nil {
+	if format == "json" {
+		for _, q := range oldestFirst(nodes) {
+			if err := a.line(q); err != nil {
 				return err
 			}
 		}
+	}
+	var missing []string
+	for _, n := range nodes {
 		if n.Error != "" {
 			missing = append(missing, fmt.Sprintf("%s (%s)", n.Node, n.Error))
 		}
@@ -90,19 +91,28 @@ func (a *app) runningList(ctx context.Context, c *cli.Context, db *client.DB) er
 	return nil
 }
 
+// oldestFirst returns the queries of all nodes.
+func oldestFirst(nodes []client.NodeRunning) (all []runningView) {
+	for _, n := range nodes {
+		for _, q := range n.Queries {
+			all = append(all, runningView{q.ID, n.Node, q.Client, q.Collection, q.What, q.Shape, q.Micros, q.Docs, q.Found, q.Waiting})
+		}
+	}
+	slices.SortStableFunc(all, func(a, b runningView) int { return cmp.Compare(b.Micros, a.Micros) })
+	return all
+}
+
 // runningText has two lines for each query: how far it is, and what it is.
 func runningText(nodes []client.NodeRunning) string {
 	t := table{head: []string{"ID", "TIME", "EXAMINED", "FOUND", "CLIENT"}, right: map[int]bool{1: true, 2: true, 3: true}}
 	var what strings.Builder
-	for _, n := range nodes {
-		for _, q := range n.Queries {
-			who := q.Client
-			if q.Waiting {
-				who += " (idle cursor)"
-			}
-			t.rows = append(t.rows, []string{q.ID, microsText(q.Micros), display.Thousands(int64(q.Docs)), display.Thousands(int64(q.Found)), who})
-			fmt.Fprintf(&what, "\n%s  %s %s %s\n", q.ID, q.What, q.Collection, q.Shape)
+	for _, q := range oldestFirst(nodes) {
+		who := q.Client
+		if q.Waiting {
+			who += " (idle cursor)"
 		}
+		t.rows = append(t.rows, []string{q.ID, microsText(q.Micros), display.Thousands(int64(q.Documents)), display.Thousands(int64(q.Found)), who})
+		fmt.Fprintf(&what, "\n%s  %s %s %s\n", q.ID, q.What, q.Collection, q.Query)
 	}
 	if len(t.rows) == 0 {
 		return "no running queries\n"

@@ -94,10 +94,10 @@ func (r *Executor) Find(ctx context.Context, caller *auth.Principal, req *api.Fi
 		page, e = r.findAtSnapshot(ctx, caller, lookups, run, req, start, shrink)
 		again, failed = lookups.validate(ctx)
 	}
-	if e = cmp.Or(failed, e); e == nil {
+	if e = cmp.Or(failed, e); e == nil && !run.Ended() {
 		page, e = r.sendFound(req, page, send)
 	}
-	if e != nil && run.Ended() {
+	if run.Ended() { // even with a complete page, whose cursor another node would continue
 		return nil, Canceled(run)
 	}
 	return page, e

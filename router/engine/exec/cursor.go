@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/running"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -146,30 +147,36 @@ func decodeCursor(b []byte) (cursor, *api.Error) {
 //	f1 | hash of the query u64 | key length u32, sort key of the last document | a scan's cursor |
 //	first 4 bytes of xxhash64 of the above
 //
-// From cluster level 5 on, one that begins with f2 has $$NOW before the checksum, as Unix milliseconds u64.
+// From cluster level 5 on, it begins with f2, and has more fields before the checksum:
+//
+//	ID | ID length u8 | $$NOW as Unix milliseconds u64
 type findCursor struct {
 	query     uint64
 	key       []byte
 	scan      []byte // with the last document's ID
+	id        string // see running.NewCursorID; empty: the cursor has the earlier format
 	nowMillis int64  // 0: it has none
 }
 
 const (
 	findCursorMark  = 0xf1
-	timedCursorMark = 0xf2
+	namedCursorMark = 0xf2
+	namedCursorTail = 1 + 8
 	findCursorHead  = 1 + 8 + 4
 )
 
 func isFindCursor(b []byte) bool {
-	return len(b) > 0 && (b[0] == findCursorMark || b[0] == timedCursorMark)
+	return len(b) > 0 && (b[0] == findCursorMark || b[0] == namedCursorMark)
 }
 
 func (c findCursor) encode() []byte {
 	b := binary.BigEndian.AppendUint64([]byte{findCursorMark}, c.query)
 	b = append(binary.BigEndian.AppendUint32(b, uint32(len(c.key))), c.key...)
 	b = append(b, c.scan...)
-	if c.nowMillis != 0 {
-		b[0] = timedCursorMark
+	if c.id != "" {
+		b[0] = namedCursorMark
+		b = append(b, c.id...)
+		b = append(b, byte(len(c.id)))
 		b = binary.BigEndian.AppendUint64(b, uint64(c.nowMillis))
 	}
 	return binary.BigEndian.AppendUint32(b, uint32(xxhash.Sum64(b)>>32))
@@ -192,11 +199,13 @@ func decodeFindCursor(b []byte) (c findCursor, e *api.Error) {
 	if b[0] == findCursorMark {
 		return c, nil
 	}
-	if end := len(c.scan) - 8; end >= 0 {
-		c.nowMillis = int64(binary.BigEndian.Uint64(c.scan[end:]))
-		c.scan = c.scan[:end]
+	if end := len(c.scan) - namedCursorTail; end >= 0 && int(c.scan[end]) <= end {
+		start := end - int(c.scan[end])
+		c.id = string(c.scan[start:end])
+		c.nowMillis = int64(binary.BigEndian.Uint64(c.scan[end+1:]))
+		c.scan = c.scan[:start]
 	}
-	if c.nowMillis <= 0 {
+	if !running.IsCursorID(c.id) || c.nowMillis < 0 {
 		return bad("is damaged")
 	}
 	return c, nil

@@ -36,7 +36,8 @@ type findExecution struct {
 	natural  bool          // it is in insertion order; see order.go
 	tailFrom hlc.Timestamp // the position of a tail's cursor
 
-	nowMillis int64 // $$NOW; 0: it is the timestamp. See now.go.
+	nowMillis int64  // $$NOW; 0: it is the timestamp. See now.go.
+	cursorID  string // empty: it has no cursor yet, or one from below cluster level 5
 
 	rankIndex *placement.Index // of a ranked find; nil: it has no results
 
@@ -160,7 +161,7 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 			return api.Refuse(api.CodeBadCursor, "%s: the cursor is of another query (repeat the filter, sort and projection of the first page)", router.Subject{Collection: q.Collection})
 		}
 		f.req.Cursor, f.past.Key = c.scan, c.key
-		f.nowMillis = c.nowMillis
+		f.cursorID, f.nowMillis = c.id, c.nowMillis
 	}
 	f.setCollation(router.Collation(nil, q.Collation))
 	e := f.parseAndLocate(ctx, usePrefix)
@@ -307,7 +308,10 @@ func (f *findExecution) finish(ctx context.Context, page *api.FindPage) error {
 		if e != nil {
 			return e
 		}
-		page.Cursor = findCursor{query: f.hash, key: f.past.Key, scan: next, nowMillis: f.nowMillis}.encode()
+		if f.cursorID == "" && f.view.Level >= placement.Level5 {
+			f.cursorID = running.NewCursorID(string(f.r.Opts.Self))
+		}
+		page.Cursor = findCursor{query: f.hash, key: f.past.Key, scan: next, id: f.cursorID, nowMillis: f.nowMillis}.encode()
 	case !atLimit:
 		return errTooLarge
 	}

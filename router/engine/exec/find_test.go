@@ -446,7 +446,7 @@ func firstShard(t *testing.T, c *FakeCluster, req *api.FindRequest) (*scan.Reque
 
 func FuzzFindCursor(f *testing.F) {
 	f.Add(findCursor{query: 7, key: []byte("k"), scan: []byte("s")}.encode())
-	f.Add(findCursor{query: 7, scan: []byte("s"), nowMillis: 1}.encode())
+	f.Add(findCursor{query: 7, scan: []byte("s"), id: "n1:1234567890123456", nowMillis: 1}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if c, e := decodeFindCursor(b); e == nil && !slices.Equal(c.encode(), b) {
 			t.Errorf("%x came back as %x", b, c.encode())

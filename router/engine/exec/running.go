@@ -23,7 +23,7 @@ func (r *Executor) begin(caller *auth.Principal, req *api.FindRequest, cancel co
 
 // position identifies where the client continues the query.
 func (f *findExecution) position(caller *auth.Principal) running.Place {
-	p := running.Place{Query: f.hash, Time: uint64(f.from.time)}
+	p := running.Place{Query: f.hash, Time: uint64(f.from.time), CursorID: f.cursorID}
 	if caller != nil {
 		p.Client = caller.Client()
 	}
@@ -45,11 +45,27 @@ func Canceled(q *running.Query) *api.Error {
 
 // ListRunning serves KindRunning.
 func (r *Executor) ListRunning(ctx context.Context, req *api.RunningRequest) *api.RunningReply {
-	if req.Cancel != "" {
-		return r.cancelQuery(ctx, req.Cancel)
+	switch isCursor := running.IsCursorID(req.Cancel); {
+	case req.Cancel == "":
+		return r.listRunning(ctx, req.Here)
+	case isCursor && req.Here:
+		r.Opts.Running.CancelCursor(req.Cancel)
+		return &api.RunningReply{}
+	case isCursor:
+		return r.cancelCursor(ctx, req.Cancel)
 	}
+	reply := r.cancelQuery(ctx, req.Cancel)
+	if !req.Here && len(reply.Nodes) > 0 && len(reply.Nodes[0].Queries) > 0 {
+		if id := reply.Nodes[0].Queries[0].ID; running.IsCursorID(id) { // it was listed during its first page
+			r.broadcastCancel(ctx, id)
+		}
+	}
+	return reply
+}
+
+func (r *Executor) listRunning(ctx context.Context, here bool) *api.RunningReply {
 	v := r.Opts.Placement.View()
-	if req.Here || len(v.Nodes) == 0 {
+	if here || len(v.Nodes) == 0 {
 		return &api.RunningReply{Nodes: []api.NodeRunning{r.localRunning()}}
 	}
 	ctx, cancel := context.WithTimeout(ctx, queriesTimeout)
@@ -57,6 +73,7 @@ func (r *Executor) ListRunning(ctx context.Context, req *api.RunningRequest) *ap
 	reply := &api.RunningReply{Nodes: make([]api.NodeRunning, len(v.Nodes))}
 	r.Parallel(len(v.Nodes), func(i int) { reply.Nodes[i] = r.runningAt(ctx, v.Nodes[i].ID, &api.RunningRequest{Here: true}) })
 	joinParts(reply.Nodes)
+	joinPages(reply.Nodes)
 	return reply
 }
 
@@ -107,6 +124,57 @@ func joinParts(nodes []api.NodeRunning) {
 	}
 }
 
+// joinPages lists a find once, although several nodes have served its pages. Its oldest entry gets the totals.
+func joinPages(nodes []api.NodeRunning) {
+	oldest := map[string]*api.RunningQuery{}
+	for i := range nodes {
+		for j := range nodes[i].Queries {
+			q := &nodes[i].Queries[j]
+			kept := oldest[q.ID]
+			if kept == nil {
+				oldest[q.ID] = q
+				continue
+			}
+			if q.Micros > kept.Micros {
+				kept, q = q, kept
+				oldest[kept.ID] = kept
+			}
+			kept.Docs += q.Docs
+			kept.Found += q.Found
+			kept.Waiting = kept.Waiting && q.Waiting
+			q.ID = ""
+		}
+	}
+	for i := range nodes {
+		nodes[i].Queries = slices.DeleteFunc(nodes[i].Queries, func(q api.RunningQuery) bool { return q.ID == "" })
+	}
+}
+
+// cancelCursor cancels a find if any node lists it.
+func (r *Executor) cancelCursor(ctx context.Context, id string) *api.RunningReply {
+	reply := &api.RunningReply{}
+	for _, n := range r.listRunning(ctx, false).Nodes {
+		n.Queries = slices.DeleteFunc(n.Queries, func(q api.RunningQuery) bool { return q.ID != id })
+		if len(n.Queries) > 0 {
+			r.broadcastCancel(ctx, id)
+			return &api.RunningReply{Nodes: []api.NodeRunning{n}}
+		}
+		if n.Error != "" {
+			reply.Nodes = append(reply.Nodes, n)
+		}
+	}
+	return reply
+}
+
+// broadcastCancel tells all nodes that a find is canceled, because its client may continue on any of them.
+func (r *Executor) broadcastCancel(ctx context.Context, id string) {
+	r.Opts.Running.CancelCursor(id)
+	ctx, cancel := context.WithTimeout(ctx, queriesTimeout)
+	defer cancel()
+	nodes := r.Opts.Placement.View().Nodes
+	r.Parallel(len(nodes), func(i int) { r.runningAt(ctx, nodes[i].ID, &api.RunningRequest{Here: true, Cancel: id}) })
+}
+
 // cancelQuery ends a query at the node that its ID names.
 func (r *Executor) cancelQuery(ctx context.Context, id string) *api.RunningReply {
 	node := placement.NodeID(id[:max(strings.LastIndexByte(id, ':'), 0)])
@@ -120,7 +188,7 @@ func (r *Executor) cancelQuery(ctx context.Context, id string) *api.RunningReply
 	case slices.ContainsFunc(v.Nodes, func(n placement.Node) bool { return n.ID == node }):
 		ctx, cancel := context.WithTimeout(ctx, queriesTimeout)
 		defer cancel()
-		reply.Nodes = []api.NodeRunning{r.runningAt(ctx, node, &api.RunningRequest{Cancel: id})}
+		reply.Nodes = []api.NodeRunning{r.runningAt(ctx, node, &api.RunningRequest{Here: true, Cancel: id})}
 	}
 	return reply
 }
