@@ -44,14 +44,16 @@ const addToScore = `steps:
 func TestMigrationUnderLoad(t *testing.T) {
 	// On a fast machine, a small job ends before its kills. Only a run with all kills counts.
 	for _, documents := range []int{4000, 16_000, 64_000} {
-		complete := false
+		isTooSmall := false
 		t.Run(fmt.Sprint(documents), func(t *testing.T) {
 			m := newMigration(t, documents, 50) // jobs yield to the foreground, so a higher rate takes much longer
-			m.endedEarly = t.Skipf
+			m.endedEarly = func(format string, args ...any) {
+				isTooSmall = true
+				t.Skipf(format, args...)
+			}
 			testMigration(t, m)
-			complete = true
 		})
-		if complete || t.Failed() {
+		if !isTooSmall {
 			return
 		}
 	}
