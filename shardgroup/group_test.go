@@ -202,6 +202,9 @@ func TestForgetting(t *testing.T) {
 	c.must(1, once)
 	first := write(api.OpPut, "a", raw(t, map[string]any{"v": 1}))
 	c.must(1, first)
+	// The request IDs of the group clock's last millisecond do not expire.
+	written := time.Now().UnixMilli()
+	c.wait("the next millisecond", func() bool { return time.Now().UnixMilli() > written })
 	for i := range 9 {
 		c.must(1, write(api.OpPut, "a", raw(t, map[string]any{"v": i})))
 	}
