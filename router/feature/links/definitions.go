@@ -27,7 +27,8 @@ const (
 func describe(rules definition.Rules, v *placement.View, link *placement.Link) (all []api.Descriptor, warnings []string) {
 	var ordered []string
 	for c := range v.Collections.Prefixed("") {
-		if _, covered := link.Settings(c.Name); !covered {
+		settings, covered := link.Settings(c.Name)
+		if !covered {
 			continue
 		}
 		if why := whyNotReplicated(rules, c); why != "" {
@@ -36,7 +37,8 @@ func describe(rules definition.Rules, v *placement.View, link *placement.Link) (
 		}
 		d := api.Descriptor{Collection: api.CollectionInfo{Name: c.Name, Options: api.CollectionOptions{Separator: c.Options.Separator}}}
 		if !link.Spec.NoDefinitions {
-			d = definitionOf(rules, c)
+			hasOtherOwner := settings.Owner != "" && settings.Owner != v.Links.Name
+			d = definitionOf(rules, c, c.Replica || hasOtherOwner)
 			for _, omitted := range rules.Plan(nil, &api.Descriptor{Policies: c.Policies}, definition.Link).Omitted {
 				warnings = append(warnings, c.Name+": "+omitted)
 			}
@@ -57,8 +59,9 @@ func describe(rules definition.Rules, v *placement.View, link *placement.Link) (
 	return all, warnings
 }
 
-// definitionOf describes a collection without what differs between clusters.
-func definitionOf(rules definition.Rules, c *placement.Collection) api.Descriptor {
+// definitionOf describes a collection without what differs between clusters. In a copy of another cluster's collection,
+// a reference can fail because a filter excludes its targets. It stays in the description, or the owner would remove it.
+func definitionOf(rules definition.Rules, c *placement.Collection, isCopy bool) api.Descriptor {
 	d := api.Descriptor{Collection: api.CollectionInfo{Name: c.Name, Options: c.Options, Audited: c.Audit.Own()}}
 	for _, x := range c.IndexInfos() {
 		if x.Failed == "" && (!x.Spec.Unique || len(x.Building) == 0) {
@@ -70,7 +73,11 @@ func definitionOf(rules definition.Rules, c *placement.Collection) api.Descripto
 			d.Policies = append(d.Policies, api.Policy{Kind: p.Kind, Body: p.Body})
 		}
 	}
-	if all := slices.Clone(c.References()); len(all) > 0 {
+	all := slices.Clone(c.References())
+	if isCopy {
+		all = c.AllReferences()
+	}
+	if len(all) > 0 {
 		for i := range all {
 			all[i] = reference.Reference{Field: all[i].Field, To: all[i].To, OnDelete: all[i].OnDelete}
 		}
@@ -304,7 +311,7 @@ func (p *puller) alterations(old, next *api.Descriptor) []definition.Change {
 	want.Collection.Options = want.Collection.Options.Exact()
 	var have *api.Descriptor
 	if c, exists := p.view().Collection(name); exists {
-		own := definitionOf(rules, c)
+		own := definitionOf(rules, c, c.Replica)
 		have = followedPart(old, &want, &own)
 	} else if old != nil && old.View == nil && next.View == nil { // this cluster has dropped it
 		return nil

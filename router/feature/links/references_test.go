@@ -81,3 +81,36 @@ func TestReferencesThatTheTargetEnforces(t *testing.T) {
 		}
 	})
 }
+
+// The reference fails at the target, which lacks the referenced document. That is no change of its definition.
+func TestFilterDoesNotRemoveTheOwnersReference(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		eu.write(`users/ada {"region":"eu"}`, `orders/a {"next":"ada"}`)
+		eu.restrict("orders", "users")
+		spec := ownedByEU("users", "orders")
+		spec.Collections[0].Filter = routertest.Value(t, `{"region":"us"}`)
+		twoWay(eu, us, spec)
+		references := func(c *cluster) []reference.Reference {
+			orders, ok := c.view().Collection("orders")
+			if !ok {
+				return nil
+			}
+			return orders.AllReferences()
+		}
+		us.await("the reference has failed", func() bool {
+			all := references(us)
+			return len(all) == 1 && all[0].State == reference.Failed
+		})
+		w.settle()
+		if all := references(eu); len(all) != 1 || all[0].State != reference.Valid {
+			t.Errorf("the owner's references are %+v", all)
+		}
+		eu.write(`orders/b {"next":"ada"}`)
+		w.settle()
+		us.has("orders", `a {"next":"ada"}`, `b {"next":"ada"}`)
+
+		eu.must(eu.alter(api.AlterRequest{Name: "orders", Action: api.AlterSetPolicy, Policy: api.PolicyChange{Kind: api.PolicyReferences}}))
+		us.await("the removal has followed", func() bool { return len(references(us)) == 0 })
+	})
+}
