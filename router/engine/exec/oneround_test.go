@@ -66,17 +66,36 @@ func TestOneRoundRequests(t *testing.T) {
 	}
 }
 
-// A value passes from a to b after the query has read and validated its entries. At every instant one of them has it.
-func TestOneRoundOfOneInstant(t *testing.T) {
-	for _, learnsMeanwhile := range []bool{false, true} {
+// entryApartFromDocument returns a cluster in which a has the value 1 and b the value 2, and the group of a. Another
+// group has the entry of a: the response for the entry would replace the log position that the gateway knows.
+func entryApartFromDocument(t *testing.T) (*FakeCluster, *FakeGroup) {
+	for range 20 { // the entry's partition depends on when the index is created
 		c := NewFakeCluster(t, 6, 8)
 		c.Put("n2", "items", "a", M{"v": 1})
 		c.Put("n2", "items", "b", M{"v": 2})
 		c.Held(t, "items", c.CreateByValue(t, "items", Global(By("v"))))
-		findIDs(t, c, `{"v":1}`)
 		v := c.Places.View()
 		items, _ := v.Collection("items")
 		ofA := c.Groups[v.Owner(router.PartitionOf(v, items, "a"))]
+		var reads atomic.Int32
+		ofA.Looks = func(validates bool) {
+			if !validates {
+				reads.Add(1)
+			}
+		}
+		findIDs(t, c, `{"v":1}`)
+		if reads.Load() == 1 {
+			return c, ofA
+		}
+	}
+	t.Fatal("the entry is always in the group of its document")
+	return nil, nil
+}
+
+// A value passes from a to b after the query has read and validated its entries. At every instant one of them has it.
+func TestOneRoundOfOneInstant(t *testing.T) {
+	for _, learnsMeanwhile := range []bool{false, true} {
+		c, ofA := entryApartFromDocument(t)
 		x := Component[*Executor](c.Nodes["n1"].Router)
 		var reads atomic.Int32
 		for _, core := range c.Groups {
