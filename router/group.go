@@ -52,6 +52,8 @@ type Group interface {
 
 	// ReadWhole runs read and reports whether it saw all partitions that the newest map assigns to the group.
 	ReadWhole(read func() error) (whole bool, err error)
+	// OwnedPartitions returns the partitions that this replica owns, in order. They must not be modified.
+	OwnedPartitions() []placement.PartitionID
 
 	// ReadClock returns the group clock and the undecided transactions that write to the collections (nil: any).
 	// Verify validates a transaction's read set. Decision returns the outcome that a coordinator partition has

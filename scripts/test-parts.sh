@@ -113,7 +113,10 @@ part_fuzz-client() { FUZZTIME=${FUZZTIME:-10s} make fuzz DIRS=client,cmd; }
 part_sim() { make sim; }
 
 # the same while partitions move
-part_sim-moves() { make sim MOVES=1 FIRST=10001 SEEDS=200; }
+part_sim-moves() {
+    make sim MOVES=1 FIRST=10001 SEEDS=200
+    make sim MOVES=1 LOAD=targeted SEEDS=100
+}
 
 # the same with membership rules, and with indexes of commit times
 part_sim-members() { make sim LOAD=members,times SEEDS=200; }

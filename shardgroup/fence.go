@@ -95,6 +95,12 @@ func (g *Group) ReadWhole(read func() error) (whole bool, err error) {
 	return g.machine.CheckOwnedSince(applied, owned...) == nil, nil
 }
 
+// OwnedPartitions returns the partitions that this replica owns, in order. They must not be modified.
+func (g *Group) OwnedPartitions() []placement.PartitionID {
+	_, owned := g.machine.Owned()
+	return owned
+}
+
 // undecided returns the group clock and the undecided transactions that write to the collections.
 func (g *Group) undecided(collections []placement.CollectionID) (f txn.FenceResponse) {
 	holders, clock := g.machine.Undecided(collections)

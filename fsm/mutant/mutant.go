@@ -99,6 +99,7 @@ const (
 	ResolvedAhead       Name = "resolved-ahead"       // a stale read does not wait until its replica has the entries
 	ComesUnseen         Name = "comes-unseen"         // a read misses a partition's arrival after its intent check
 	MovedHalfSeen       Name = "moved-half-seen"      // a group's clock and counts are read during a handover
+	ClockOfFormerOwner  Name = "former-owner-clock"   // a read takes its timestamp from a group that has lost the partition
 	ComesResolved       Name = "comes-resolved"       // an arrived partition inherits the others' resolved timestamp
 	ResolvedElsewhere   Name = "resolved-elsewhere"   // a read continues after another leader resolved its intents
 )

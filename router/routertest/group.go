@@ -276,6 +276,11 @@ func (g FakeReplica) IndexProgress(c placement.CollectionID, id placement.IndexI
 
 func (g FakeReplica) ReadWhole(read func() error) (bool, error) { return true, read() }
 
+func (g FakeReplica) OwnedPartitions() []placement.PartitionID {
+	_, owned := g.Core.Machine.Owned()
+	return owned
+}
+
 func (g FakeReplica) Fence(_ context.Context, collections, counts []placement.CollectionID) (txn.FenceResponse, []shardgroup.CollectionCount, error) {
 	core := g.Core
 	core.Mu.Lock()

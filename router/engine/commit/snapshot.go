@@ -4,13 +4,17 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/shardgroup"
@@ -312,7 +316,8 @@ func (r *Committer) sendSnapshotMessages(
 }
 
 // ReadTimestamp returns a timestamp for strictly serializable reads of one collection in the groups. For a
-// single group without undecided writers, that is the group's clock. Otherwise it takes a consistent snapshot.
+// single group that has the partitions of the map and no undecided writers, that is the group's clock. Otherwise it
+// takes a consistent snapshot, which rejects an outdated map.
 func (r *Committer) ReadTimestamp(ctx context.Context, v *placement.View, groups []placement.GroupID, c placement.CollectionID, s router.Subject) (hlc.Timestamp, *api.Error) {
 	if len(groups) == 1 {
 		q := &snapshotRequest{step: clockStep, group: groups[0], collections: []placement.CollectionID{c}}
@@ -320,7 +325,10 @@ func (r *Committer) ReadTimestamp(ctx context.Context, v *placement.View, groups
 		if e != nil {
 			return 0, e
 		}
-		if len(a.fenced.Undecided) == 0 {
+		// The clock does not cover the writes of a partition that has left. Leaders of 0.3.0 send no digest.
+		digest := a.fenced.Token
+		hasPartitions := digest == 0 || digest == partitionsDigest(v.PartitionsByGroup()[groups[0]])
+		if len(a.fenced.Undecided) == 0 && (hasPartitions || mutant.On(mutant.ClockOfFormerOwner)) {
 			if a.fenced.Clock == 0 { // nothing was ever written, so any timestamp is valid
 				return r.Opts.Clock.Now(), nil
 			}
@@ -337,7 +345,17 @@ func (r *Committer) ReadTimestamp(ctx context.Context, v *placement.View, groups
 }
 
 // clockStep reads one group's clock and undecided transactions. It confirms leadership but sets no fence.
+// In place of a fence's token, its response has the partitionsDigest of the group.
 const clockStep txn.SnapshotStep = 0
+
+// partitionsDigest returns a hash of sorted partitions, which is not zero.
+func partitionsDigest(partitions []placement.PartitionID) uint64 {
+	b := make([]byte, 0, 2*len(partitions))
+	for _, p := range partitions {
+		b = binary.AppendUvarint(b, uint64(p))
+	}
+	return xxhash.Sum64(b) | 1
+}
 
 // snapshotRequest is one step of a consistent snapshot, for one group's leader.
 type snapshotRequest struct {
@@ -424,7 +442,11 @@ func snapshotLocal(ctx context.Context, g router.Group, q *snapshotRequest) (a *
 	switch q.step {
 	case clockStep:
 		var whole bool
-		whole, err = g.ReadWhole(func() (err error) { a.fenced, err = g.ReadClock(ctx, collections); return err })
+		whole, err = g.ReadWhole(func() (err error) {
+			a.fenced, err = g.ReadClock(ctx, collections)
+			a.fenced.Token = partitionsDigest(g.OwnedPartitions())
+			return err
+		})
 		a.fenced.Undecided = a.fenced.Undecided[:min(len(a.fenced.Undecided), 1)] // the caller only tests for presence
 		if !whole && err == nil {
 			a.fenced.Undecided = []txn.UnresolvedTxn{{}} // an incoming partition may have some

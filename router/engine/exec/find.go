@@ -108,6 +108,9 @@ func (r *Executor) findAtSnapshot(
 			refreshed = true
 			continue
 		}
+		if !prepared && e.Code == api.CodeStaleEpoch && f.mayRestart(ctx, e, &backoff) {
+			continue
+		}
 		if !prepared {
 			return nil, e
 		}

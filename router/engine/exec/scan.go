@@ -64,6 +64,9 @@ func (r *Executor) Scan(ctx context.Context, caller *auth.Principal, req *api.Sc
 			return nil, e
 		}
 		if e := s.fixTimestamp(ctx); e != nil {
+			if e.Code == api.CodeStaleEpoch && s.mayRestart(ctx, e, &p) {
+				continue
+			}
 			return nil, e
 		}
 		page, e := s.run(ctx, tell)

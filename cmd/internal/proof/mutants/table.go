@@ -40,33 +40,31 @@ var (
 
 	idempotencyKeys = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestAPIExactlyOnce$", seconds: 60}
 
-	staged         = catcher{ring: "unit", pkg: "fsm", run: "^TestStagedAborted$", seconds: 10}
-	coordinator    = catcher{ring: "unit", pkg: "txn", run: "^TestCommit$", seconds: 10}
-	recovery       = catcher{ring: "unit", pkg: "txn", run: "^TestRecovery$", seconds: 10}
-	endsSurvive    = catcher{ring: "unit", pkg: "fsm", run: "^TestEndsSurvive$", seconds: 30}
-	tailShown      = catcher{ring: "unit", pkg: "fsm", run: "^TestTailShownUntilSealed$", seconds: 10}
-	survive        = catcher{ring: "unit", pkg: "fsm", run: "^TestTransactionsSurvive$", seconds: 30}
-	oneBatch       = catcher{ring: "unit", pkg: "fsm", run: "^TestEffectAndIndexAreOne$", seconds: 30}
-	hostCrash      = catcher{ring: "crash", pkg: "shardgroup", run: "^TestHostCrash$", args: []string{"-test.short"}, seconds: 60}
-	installCrash   = catcher{ring: "crash", pkg: "shardgroup", run: "^TestSnapshotInstallCrash$", seconds: 60}
-	oldAnswers     = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadIgnoresOldAnswers$", seconds: 30}
-	learners       = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadIgnoresLearners$", seconds: 30}
-	heartbeat      = catcher{ring: "cluster", pkg: "shardgroup/transport", run: "^TestHeartbeatCannotDiverge$", seconds: 60}
-	idleGroup      = catcher{ring: "unit", pkg: "shardgroup/transport", run: "^TestIdleGroupSendsNothing$", seconds: 20}
-	scanPages      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestScanPages$", seconds: 30}
-	scanSnapshot   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestScanSnapshot$", seconds: 30}
-	finds          = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestFind$", seconds: 30}
-	clientFaults   = catcher{ring: "unit", pkg: "client", run: "^TestExactlyOnce$", seconds: 60}
-	simulator      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", seconds: 60}
-	inherited      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestNewLeaderKnowsWhatItInherited$", seconds: 30}
-	deposed        = catcher{ring: "processes", pkg: "cmd/internal/proof/chaos", run: "^TestDeposedLeader$", seconds: 60}
-	uniqueRules    = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestUnique$", seconds: 60}
-	intents        = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestIntentResolvedElsewhere$", seconds: 30}
-	simBank        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "bank"}, seconds: 60}
-	pendingTimes   = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchOfPendingTimes$", seconds: 10}
-	simTargeted    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "targeted"}, seconds: 60}
-	simTargetMoves = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds",
-		args: []string{"-load", "targeted", "-moves=1"}, seconds: 60}
+	staged          = catcher{ring: "unit", pkg: "fsm", run: "^TestStagedAborted$", seconds: 10}
+	coordinator     = catcher{ring: "unit", pkg: "txn", run: "^TestCommit$", seconds: 10}
+	recovery        = catcher{ring: "unit", pkg: "txn", run: "^TestRecovery$", seconds: 10}
+	endsSurvive     = catcher{ring: "unit", pkg: "fsm", run: "^TestEndsSurvive$", seconds: 30}
+	tailShown       = catcher{ring: "unit", pkg: "fsm", run: "^TestTailShownUntilSealed$", seconds: 10}
+	survive         = catcher{ring: "unit", pkg: "fsm", run: "^TestTransactionsSurvive$", seconds: 30}
+	oneBatch        = catcher{ring: "unit", pkg: "fsm", run: "^TestEffectAndIndexAreOne$", seconds: 30}
+	hostCrash       = catcher{ring: "crash", pkg: "shardgroup", run: "^TestHostCrash$", args: []string{"-test.short"}, seconds: 60}
+	installCrash    = catcher{ring: "crash", pkg: "shardgroup", run: "^TestSnapshotInstallCrash$", seconds: 60}
+	oldAnswers      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadIgnoresOldAnswers$", seconds: 30}
+	learners        = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadIgnoresLearners$", seconds: 30}
+	heartbeat       = catcher{ring: "cluster", pkg: "shardgroup/transport", run: "^TestHeartbeatCannotDiverge$", seconds: 60}
+	idleGroup       = catcher{ring: "unit", pkg: "shardgroup/transport", run: "^TestIdleGroupSendsNothing$", seconds: 20}
+	scanPages       = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestScanPages$", seconds: 30}
+	scanSnapshot    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestScanSnapshot$", seconds: 30}
+	finds           = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestFind$", seconds: 30}
+	clientFaults    = catcher{ring: "unit", pkg: "client", run: "^TestExactlyOnce$", seconds: 60}
+	simulator       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", seconds: 60}
+	inherited       = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestNewLeaderKnowsWhatItInherited$", seconds: 30}
+	deposed         = catcher{ring: "processes", pkg: "cmd/internal/proof/chaos", run: "^TestDeposedLeader$", seconds: 60}
+	uniqueRules     = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestUnique$", seconds: 60}
+	intents         = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestIntentResolvedElsewhere$", seconds: 30}
+	simBank         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "bank"}, seconds: 60}
+	pendingTimes    = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchOfPendingTimes$", seconds: 10}
+	simTargeted     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "targeted"}, seconds: 60}
 	policyFence     = catcher{ring: "unit", pkg: "placement", run: "^TestPolicies$", seconds: 10}
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
 	searchList      = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchValidatedByList$", seconds: 30}
@@ -109,6 +107,7 @@ var (
 	mixedAttempts   = catcher{ring: "unit", pkg: "router/engine/commit", run: "^TestReferenceAttemptsDoNotMix$", seconds: 10}
 	simUnique       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "unique"}, seconds: 60}
 	handedOver      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadsBesideHandOver$", seconds: 30}
+	oldMap          = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestFindWithAMapFromBeforeAMove$", seconds: 5}
 	comesUnresolved = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestPartitionComesUnresolved$", seconds: 30}
 	resolvedBelow   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestResolvedIsBelowPrepared$", seconds: 30}
 	writesAhead     = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestLeaderWritesAhead$", seconds: 30}
@@ -254,6 +253,7 @@ var table = []row{
 	{mutant.ResolvedAhead, "a stale read does not wait until its replica has the entries", simBank, `wrong total|wrong past`, 20},
 	{mutant.ComesUnseen, "a read does not notice that a partition has come since it looked for prepared transactions", handedOver, `a read misses a transaction`, 1},
 	{mutant.MovedHalfSeen, "a group's clock and counts are taken while a partition is handed over", handedOver, `a fence is whole`, 1},
+	{mutant.ClockOfFormerOwner, "a read takes its timestamp from a group that has lost the partition", oldMap, `want the acknowledged`, 1},
 	{mutant.ComesResolved, "a replica takes a partition that has come for resolved up to where the others are", comesUnresolved, `reads a document that an unresolved transaction has written`, 1},
 	{mutant.FindEndsEarly, "of a query, what a group finds in its later parts is lost", finds, `documents, want`, 3},
 
@@ -463,7 +463,7 @@ var table = []row{
 	{mutant.GlobalGenerationsAlike, "entries count after their index has become local and global again", targetedCommit, `after global again`, 1},
 	{mutant.TargetStopsEarly, "a targeted query returns the matches among its first candidates", targetedFinds, `, want `, 1},
 	{mutant.TargetBeforeBuild, "entries by value are read at a timestamp before their build", becomesGlobal, `at an earlier timestamp`, 1},
-	{mutant.TargetUnvalidated, "a commit does not depend on the entries by value that it has read", simTargetMoves, `write skew`, 30},
+	{mutant.TargetUnvalidated, "a commit does not depend on the entries by value that it has read", targetedCommit, `after the value, the commit`, 1},
 	{mutant.SpreadDeletesOnce, "during a spread, writes delete an entry only in its new bucket", spreads, `an entry names`, 1},
 	{mutant.SpreadUndrained, "a spread does not wait for the writes of its previous phase", spreadWaits, `has not waited`, 1},
 	{mutant.BulkRepeated, "a bulk transaction repeats writes that have a result", bulkRetries, `want version 1`, 1},

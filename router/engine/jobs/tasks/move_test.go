@@ -278,3 +278,41 @@ func TestFindWhilePartitionsMove(t *testing.T) {
 		t.Errorf("%d moves: nothing is tested", moves)
 	}
 }
+
+// A node that has missed a move asks the former owner for a timestamp, whose clock precedes the later writes.
+func TestFindWithAMapFromBeforeAMove(t *testing.T) {
+	c := NewFakeCluster(t, 3, 2)
+	c.Put("n1", "users", "ada", M{"n": 1})
+	v := c.Places.View()
+	users, _ := v.Collection("users")
+	goes := router.PartitionOf(v, users, "ada")
+	from := v.Owner(goes)
+	c.Groups[from].SetLeader("n1")
+	c.Groups[3-from].SetLeader("n2")
+	ofFind, ofScan := c.Lagging(t), c.Lagging(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	var bg sync.WaitGroup
+	defer bg.Wait()
+	defer cancel()
+	for _, n := range []placement.NodeID{"n1", "n2"} {
+		bg.Go(func() { Component[*jobs.Runner](c.Nodes[n].Router).Run(ctx) })
+	}
+	c.Place(placement.Command{StartMoves: &placement.StartMoves{Request: c.RequestID(), Moves: []placement.MoveOrder{{Partition: goes, To: 3 - from}}}})
+	if _, err := c.Nodes["n1"].Places.WaitFor(ctx, func(v *placement.View) bool { return v.Owner(goes) != from && len(v.Moves) == 0 }); err != nil {
+		t.Fatal(err)
+	}
+	c.Put("n1", "users", "ada", M{"n": 2})
+
+	c.GoBy(ofFind)
+	docs, _, err := c.Find(ctx, "n3", &api.FindRequest{Collection: "users", Filter: Value(t, `{"_id":"ada"}`)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(docs) != 1 || docs[0].Version != 2 {
+		t.Errorf("found %+v, want the acknowledged version 2", docs)
+	}
+	c.GoBy(ofScan)
+	if docs, _, err = c.Scan("n3", &api.ScanRequest{Collection: "users"}); err != nil || len(docs) != 1 || docs[0].Version != 2 {
+		t.Errorf("scanned %+v, %v", docs, err)
+	}
+}
