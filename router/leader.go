@@ -3,13 +3,10 @@ package router
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
-	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // FillLeaders adds the leaders that this node knows to a topology.
@@ -162,50 +159,3 @@ func (r *Router) NoteLeaderError(id placement.GroupID, err error) {
 	}
 	r.NoteLeader(id, "")
 }
-
-// MaxAhead is how far a read timestamp may be ahead of a node's clock. The read advances the group's clock
-// to that timestamp, so the limit is a plausible clock skew.
-const MaxAhead = 5 * time.Second
-
-// LargestClock returns the largest clock of the groups' leaders. No write that was acknowledged before the
-// call has a later timestamp, and no closed timestamp is more than MaxAhead later. Zero means that nothing
-// was ever written or closed.
-func (r *Router) LargestClock(ctx context.Context, v *placement.View, groups []placement.GroupID, s Subject) (hlc.Timestamp, *api.Error) {
-	clocks := make([]*clockResponse, len(groups))
-	errs := make([]*api.Error, len(groups))
-	r.Parallel(len(groups), func(i int) { clocks[i], errs[i] = r.clocks.Do(ctx, v, s, &GroupOnly{Group: groups[i]}) })
-	var largest hlc.Timestamp
-	for i := range clocks {
-		if errs[i] != nil {
-			return 0, errs[i]
-		}
-		largest = max(largest, clocks[i].now)
-	}
-	return largest, nil
-}
-
-// NoteClosed records that no shard group assigns a timestamp at or below at to a later write.
-func (r *Router) NoteClosed(at hlc.Timestamp) {
-	for known := r.closed.Load(); known < uint64(at) && !r.closed.CompareAndSwap(known, uint64(at)); {
-		known = r.closed.Load()
-	}
-}
-
-// IsClosed reports whether this node knows that of a timestamp.
-func (r *Router) IsClosed(at hlc.Timestamp) bool { return uint64(at) <= r.closed.Load() }
-
-// clockResponse is a group's clock, in eight bytes.
-type clockResponse struct{ now hlc.Timestamp }
-
-// groupClock covers closed timestamps too: only writes advance the machine's clock, and the node that chose such
-// a timestamp may have restarted with an earlier time of day. It stays MaxAhead below them, or each read of the
-// near future would let the next one go further.
-func groupClock(ctx context.Context, g Group, _ *GroupOnly) (*clockResponse, error) {
-	state, err := g.ReadClock(ctx, []placement.CollectionID{})
-	if mutant.On(mutant.ClosedIsFuture) {
-		state.Floor = 0
-	}
-	return &clockResponse{max(state.Clock, state.Floor.Add(-MaxAhead))}, err
-}
-
-func (a *clockResponse) Fields(c *Codec) { Fixed64(c, &a.now) }

@@ -132,7 +132,7 @@ func New(o Options) *Router {
 	r.Background, r.stop = context.WithCancel(context.Background())
 	r.Loads.start = uint64(time.Now().UnixNano())
 	r.Handle(api.KindLoad, func(context.Context, []byte) ([]byte, error) { return r.Load().Append(nil), nil })
-	r.clocks = NewLeaderCall(r, api.KindGroupClock, groupClock)
+	r.clocks = NewLeaderCall(r, api.KindGroupClock, r.groupClock)
 	return r
 }
 

@@ -248,7 +248,7 @@ func (r *Engine) arrived(ctx context.Context) (hlc.Timestamp, error) {
 // may have positions on both sides of the closed timestamp.
 func (s *Session) readTail(ctx context.Context, req api.FindRequest, closed hlc.Timestamp) (*api.FindPage, *api.Error) {
 	v := s.e.Opts.Placement.View()
-	latest, e := s.e.Commits.LargestClock(ctx, v, router.GroupIDs(v), router.Subject{Collection: req.Collection})
+	latest, e := s.e.Commits.ClusterClock(ctx, v, router.Subject{Collection: req.Collection})
 	if e != nil {
 		return nil, e
 	}

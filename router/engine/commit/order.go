@@ -20,7 +20,7 @@ func (r *Committer) PositionFloor(ctx context.Context) (hlc.Timestamp, *api.Erro
 	if len(v.Groups) == 1 || mutant.On(mutant.PositionByLocalClock) {
 		return 0, nil
 	}
-	floor, e := r.LargestClock(ctx, v, router.GroupIDs(v), router.Subject{})
+	floor, e := r.ClusterClock(ctx, v, router.Subject{})
 	r.Opts.Clock.Observe(floor)
 	return floor, e
 }

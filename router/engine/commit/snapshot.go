@@ -4,17 +4,13 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
-	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/shardgroup"
@@ -325,10 +321,7 @@ func (r *Committer) ReadTimestamp(ctx context.Context, v *placement.View, groups
 		if e != nil {
 			return 0, e
 		}
-		// The clock does not cover the writes of a partition that has left. Leaders of 0.3.0 send no digest.
-		digest := a.fenced.Token
-		hasPartitions := digest == 0 || digest == partitionsDigest(v.PartitionsByGroup()[groups[0]])
-		if len(a.fenced.Undecided) == 0 && (hasPartitions || mutant.On(mutant.ClockOfFormerOwner)) {
+		if len(a.fenced.Undecided) == 0 && router.MatchesMap(v, groups[0], a.fenced.Token) {
 			if a.fenced.Clock == 0 { // nothing was ever written, so any timestamp is valid
 				return r.Opts.Clock.Now(), nil
 			}
@@ -345,17 +338,8 @@ func (r *Committer) ReadTimestamp(ctx context.Context, v *placement.View, groups
 }
 
 // clockStep reads one group's clock and undecided transactions. It confirms leadership but sets no fence.
-// In place of a fence's token, its response has the partitionsDigest of the group.
+// In place of a fence's token, its response has the router.PartitionsDigest of the group.
 const clockStep txn.SnapshotStep = 0
-
-// partitionsDigest returns a hash of sorted partitions, which is not zero.
-func partitionsDigest(partitions []placement.PartitionID) uint64 {
-	b := make([]byte, 0, 2*len(partitions))
-	for _, p := range partitions {
-		b = binary.AppendUvarint(b, uint64(p))
-	}
-	return xxhash.Sum64(b) | 1
-}
 
 // snapshotRequest is one step of a consistent snapshot, for one group's leader.
 type snapshotRequest struct {
@@ -444,7 +428,7 @@ func snapshotLocal(ctx context.Context, g router.Group, q *snapshotRequest) (a *
 		var whole bool
 		whole, err = g.ReadWhole(func() (err error) {
 			a.fenced, err = g.ReadClock(ctx, collections)
-			a.fenced.Token = partitionsDigest(g.OwnedPartitions())
+			a.fenced.Token = router.PartitionsDigest(g.OwnedPartitions())
 			return err
 		})
 		a.fenced.Undecided = a.fenced.Undecided[:min(len(a.fenced.Undecided), 1)] // the caller only tests for presence

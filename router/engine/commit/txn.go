@@ -330,7 +330,7 @@ func (t *Transaction) readTimestamp(ctx context.Context) (hlc.Timestamp, *api.Er
 	groups := router.GroupIDs(v)
 	t.Groups = len(groups)
 	if !t.Ordered {
-		at, e := t.r.LargestClock(ctx, v, groups, router.Subject{})
+		at, e := t.r.ClusterClock(ctx, v, router.Subject{})
 		if at == 0 { // nothing was ever written
 			at = t.r.Opts.Clock.Now()
 		}

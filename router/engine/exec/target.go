@@ -126,7 +126,7 @@ func (f *findExecution) hasEntriesAtTimestamp(ctx context.Context, x *placement.
 	}
 	known := f.r.entries.Load()
 	if known == nil || !hasBuilt(known.view, x) {
-		from, e := f.r.LargestClock(ctx, f.view, router.GroupIDs(f.view), router.Subject{Collection: f.want.Collection})
+		from, e := f.r.ClusterClock(ctx, f.view, router.Subject{Collection: f.want.Collection})
 		if e != nil {
 			return false
 		}
