@@ -49,11 +49,11 @@ func TestMigrationUnderLoad(t *testing.T) {
 			m := newMigration(t, documents, 50) // jobs yield to the foreground, so a higher rate takes much longer
 			m.endedEarly = func(format string, args ...any) {
 				isTooSmall = true
-				t.Skipf(format, args...)
+				t.Logf(format, args...)
 			}
 			testMigration(t, m)
 		})
-		if !isTooSmall {
+		if !isTooSmall || t.Failed() {
 			return
 		}
 	}
@@ -103,7 +103,7 @@ type migration struct {
 	c   *Cluster
 	dir string
 
-	endedEarly func(format string, args ...any) // ends the test if a job has ended before its kills
+	endedEarly func(format string, args ...any) // reports that a job has ended before its kills
 }
 
 func newMigration(t testing.TB, documents, rate int) *migration {
@@ -157,7 +157,7 @@ func (m *migration) migrate(kills int, args ...string) waits {
 	summary, _, _ := strings.Cut(taken.String(), "\n")
 	m.t.Logf("%s with %d kills: %.1f s\n\t%s\n\t%s",
 		args[0], len(killed), time.Since(began).Seconds(), strings.TrimSpace(out), summary)
-	return slices.DeleteFunc(taken, func(w wait) bool { return kills > 0 && w.began.Add(w.took).After(killed[0]) })
+	return slices.DeleteFunc(taken, func(w wait) bool { return len(killed) > 0 && w.began.Add(w.took).After(killed[0]) })
 }
 
 func (ws waits) p99() time.Duration {
