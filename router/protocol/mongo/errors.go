@@ -225,6 +225,9 @@ func wordOf(err error) *Error {
 		return refuse(codeHostUnreachable, "%v", err)
 	}
 	e := apiError(err)
+	if e == nil && errors.Is(err, context.Canceled) { // the node shuts down; labelled handles killOp
+		return refuse(codeHostUnreachable, "%v", err)
+	}
 	if e == nil {
 		return refuse(codeInternal, "%v", err)
 	}
