@@ -15,12 +15,12 @@ import (
 
 // PositionFloor returns a timestamp at or after the position of every acknowledged insert, and advances this
 // node's clock to it. The clocks of groups differ, so otherwise a later insert could get an earlier position.
+// A map with one group is no exception, because it may be outdated.
 func (r *Committer) PositionFloor(ctx context.Context) (hlc.Timestamp, *api.Error) {
-	v := r.Opts.Placement.View()
-	if len(v.Groups) == 1 || mutant.On(mutant.PositionByLocalClock) {
+	if mutant.On(mutant.PositionByLocalClock) {
 		return 0, nil
 	}
-	floor, e := r.ClusterClock(ctx, v, router.Subject{})
+	floor, e := r.ClusterClock(ctx, r.Opts.Placement.View(), router.Subject{})
 	r.Opts.Clock.Observe(floor)
 	return floor, e
 }
