@@ -310,10 +310,10 @@ func NotLeaderHere(g placement.GroupID, leader placement.NodeID, s Subject) *api
 	return e
 }
 
-// NotLeaderBy is NotLeaderHere with the epoch of the map that selected the group. A client with an older map
-// may know neither the group nor its leader's node, and fetches the topology.
-func NotLeaderBy(v *placement.View, g placement.GroupID, leader placement.NodeID, s Subject) *api.Error {
-	e := NotLeaderHere(g, leader, s)
+// NotLeaderBy is NotLeaderHere with a leader hint, and the epoch of the map that selected the group. A client with an
+// older map may know neither the group nor its leader's node, and fetches the topology.
+func (r *Router) NotLeaderBy(v *placement.View, g placement.GroupID, s Subject) *api.Error {
+	e := NotLeaderHere(g, r.leaderHint(v, g), s)
 	e.Epoch = uint64(v.Epoch)
 	return e
 }

@@ -64,7 +64,7 @@ func (r *Router) OnLeader(ctx context.Context, v *placement.View, id placement.G
 				e = r.ToReadError(err, s)
 			}
 		case direct || node == "":
-			e = NotLeaderBy(v, id, node, s)
+			e = r.NotLeaderBy(v, id, s)
 		default:
 			err := remote(ctx, node)
 			if err != nil {
@@ -124,6 +124,26 @@ func (r *Router) Locate(v *placement.View, id placement.GroupID, attempt int) (G
 		return nil, g.Replicas[attempt%len(g.Replicas)]
 	}
 	return nil, ""
+}
+
+// leaderHint returns the node that a rejection names: the leader that the local replica knows, or else a node that
+// has a replica. It ignores the leader cache. A rejected request does not correct that cache, so nodes that have
+// lost their replicas could otherwise name each other, or themselves, indefinitely.
+func (r *Router) leaderHint(v *placement.View, id placement.GroupID) placement.NodeID {
+	if g, ok := r.Opts.Groups.Group(id); ok {
+		if leader, _, known := g.Leader(); known {
+			return leader
+		}
+		return ""
+	}
+	g, ok := v.Group(id)
+	if !ok || len(g.Replicas) == 0 || g.Has(r.Opts.Self) { // with a replica that is not running, it could name itself
+		return ""
+	}
+	if g.Has(g.Preferred) {
+		return g.Preferred
+	}
+	return g.Replicas[0]
 }
 
 // NoteLeader caches the leader of a group that has no local replica. An empty node clears the entry.

@@ -322,7 +322,7 @@ func (l *lookup) readPart(ctx context.Context, p *lookupPart) {
 		l.read(ctx, p)
 	case l.req.Direct || p.node == "":
 		for _, i := range p.items {
-			l.results[i] = api.GetResult{Error: router.NotLeaderBy(l.view, p.id, p.node, l.subject(i))}
+			l.results[i] = api.GetResult{Error: l.r.NotLeaderBy(l.view, p.id, l.subject(i))}
 		}
 	default:
 		l.forward(ctx, p.id, p.node, p.items)

@@ -352,7 +352,7 @@ func (b *batch) sendPart(ctx context.Context, id placement.GroupID, items []int,
 		b.propose(ctx, group, items)
 	case b.req.Direct || node == "":
 		for _, i := range items {
-			b.results[i] = api.WriteResult{Error: router.NotLeaderBy(b.view, id, node, b.subject(i))}
+			b.results[i] = api.WriteResult{Error: b.r.NotLeaderBy(b.view, id, b.subject(i))}
 		}
 	default:
 		b.forward(ctx, id, node, items)
