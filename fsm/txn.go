@@ -347,6 +347,9 @@ func (d *entryDecoder) txn(kind commandKind) *Txn {
 		}
 		p := t.Prepare
 		p.CoordinatorPartition = placement.PartitionID(r.Uvarint32())
+		if kind == kindStage && p.CoordinatorPartition != t.Partition {
+			r.Fail(errors.New("staged outside the coordinator partition"))
+		}
 		p.Deadline, p.FirstAttempt, p.Part = r.Time(), r.Time(), r.Part()
 	case kindConfirm:
 		t.Confirm = &buf.confirm
