@@ -109,7 +109,5 @@ func (r *Router) groupClock(ctx context.Context, g Group, _ *GroupOnly) (*clockR
 
 func (a *clockResponse) Fields(c *Codec) {
 	Fixed64(c, &a.now)
-	if c.Trailer(a.partitions != 0) {
-		Fixed64(c, &a.partitions)
-	}
+	c.Trailer(func() bool { return a.partitions != 0 }, func() { Fixed64(c, &a.partitions) })
 }

@@ -49,15 +49,20 @@ func (c *Codec) Version() {
 	}
 }
 
-// Trailer reports whether optional fields end the message, and visits the flag before them. An encoder
-// writes them if present is set.
-func (c *Codec) Trailer(present bool) bool {
-	if c.decoding && len(c.in.B) > 0 || !c.decoding && present {
-		if Bool(c, &present); !present {
-			c.Reject("an empty trailer")
-		}
+// Trailer visits a flag and the optional fields that end a message. They are encoded only if present reports that
+// they have a value, so a decoder rejects a trailer without one.
+func (c *Codec) Trailer(present func() bool, fields func()) {
+	if c.decoding && len(c.in.B) == 0 || !c.decoding && !present() {
+		return
 	}
-	return present
+	flag := true
+	Bool(c, &flag)
+	if flag {
+		fields()
+	}
+	if !flag || !present() {
+		c.Reject("an empty trailer")
+	}
 }
 
 // Byte visits one byte.

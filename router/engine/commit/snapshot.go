@@ -389,6 +389,10 @@ type snapshotResponse struct {
 
 func (a *snapshotResponse) Expect(q *snapshotRequest) { a.request = q }
 
+func (a *snapshotResponse) hasBounds() bool {
+	return slices.ContainsFunc(a.kept, func(k shardgroup.CollectionCount) bool { return k.Bound != 0 })
+}
+
 func (a *snapshotResponse) Fields(c *router.Codec) {
 	c.Version()
 	if !a.request.reads() {
@@ -405,12 +409,11 @@ func (a *snapshotResponse) Fields(c *router.Codec) {
 		router.Uvarint(c, &k.Documents)
 		router.Uvarint(c, &k.Bytes)
 	})
-	// From level 4 on.
-	if c.Trailer(slices.ContainsFunc(a.kept, func(k shardgroup.CollectionCount) bool { return k.Bound != 0 })) {
+	c.Trailer(a.hasBounds, func() { // from level 4 on
 		for i := range a.kept {
 			router.Uvarint(c, &a.kept[i].Bound)
 		}
-	}
+	})
 	if len(a.kept) != len(a.request.counts) {
 		c.Reject("%d counts instead of %d", len(a.kept), len(a.request.counts))
 	}
