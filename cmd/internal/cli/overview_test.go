@@ -38,6 +38,8 @@ func TestSuggestions(t *testing.T) {
 		"restore /backup --collection a":   "idb backup restore FOLDER",
 		"restore --at 2h /backup --into b": "idb backup restore FOLDER",
 		"key delete shop":                  "did you mean idb key revoke?",
+		"user add ada":                     "did you mean idb user create?",
+		"query kill n1:7":                  "did you mean idb query cancel?",
 		"user grant ada reader":            "did you mean idb user roles?",
 		"delete users --filter {}":         "did you mean --where?",
 		"index status2":                    "did you mean idb index status?",

@@ -25,19 +25,24 @@ func aliases(parent, name string) []string {
 // suggestions maps the top-level commands of other databases to the nearest command of idb.
 var suggestions = map[string]string{
 	"insert": "put --if-absent",
+	"upsert": "put",
 	"select": "find",
+	"tail":   "find --follow",
 	"remove": "delete",
 	"create": "collection create",
 	"drop":   "collection drop",
 	"list":   "collection list",
 	"ls":     "collection list",
 	"status": "cluster status",
+	"health": "cluster status",
+	"ping":   "cluster status",
 	"start":  "node",
 	"serve":  "node",
 	"server": "node",
 	"dump":   "backup create",
 
-	"explain": "find --explain",
+	"explain":   "find --explain",
+	"rebalance": "cluster balance",
 }
 
 // nearestMeaning returns the command that a word most likely means below a command, whatever its spelling, or "".
@@ -47,6 +52,10 @@ func nearestMeaning(l line, word string) string {
 		return suggestions[word]
 	case word == "delete" && l.cmd.Command("drop") != nil:
 		return l.cmd.Command("drop").Name
+	case word == "add" && l.cmd.Command("create") != nil:
+		return "create"
+	case word == "kill" && l.cmd.Command("cancel") != nil:
+		return "cancel"
 	case l.name() == "idb user" && (word == "grant" || word == "revoke"):
 		return "roles"
 	}
