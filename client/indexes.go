@@ -384,7 +384,7 @@ func MaxCost(d time.Duration) ReadOption {
 
 // Bare has documents come without Version, CreatedAt and UpdatedAt, which are 0, where Fields
 // or a Projection only names fields to show. An index that has the fields can then answer
-// alone.
+// alone. The documents of a tail keep them.
 func Bare() ReadOption { return ReadOption{kind: optBare} }
 
 // ExplainTo appends how each shard group found the documents, for each answer. It must not be

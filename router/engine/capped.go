@@ -254,6 +254,7 @@ func (s *Session) readTail(ctx context.Context, req api.FindRequest, closed hlc.
 	}
 	s.e.Opts.Clock.Observe(latest) // or the find would wait for it
 	from := req.Cursor
+	req.Bare = false // the positions of the documents are their creation timestamps
 	req.AtTime = uint64(max(closed, latest))
 	if mutant.On(mutant.TailAtClosed) {
 		req.AtTime = uint64(closed)

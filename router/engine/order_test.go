@@ -259,16 +259,33 @@ func TestTailWithinTransaction(t *testing.T) {
 	if err != nil || len(all.Docs) != len(want) {
 		t.Fatal(all, err)
 	}
-	q := api.FindRequest{Collection: "log", Tail: true}
-	for i, d := range all.Docs {
-		page, e := c.session(i).readTail(t.Context(), q, hlc.Timestamp(d.CreatedAt))
-		if e != nil {
-			t.Fatal(e)
+	for name, q := range map[string]api.FindRequest{
+		"whole documents":   {Collection: "log", Tail: true},
+		"a bare projection": {Collection: "log", Tail: true, Fields: routertest.Value(t, `{"n":1}`), Bare: true},
+	} {
+		for i, d := range all.Docs {
+			page, e := c.session(i).readTail(t.Context(), q, hlc.Timestamp(d.CreatedAt))
+			if e != nil {
+				t.Fatal(e)
+			}
+			if got := routertest.IdsOf(page.Docs); !slices.Equal(got, want[i:i+1]) {
+				t.Errorf("at the position of %s, the tail of %s has %v", d.ID, name, got)
+			}
+			q.Cursor = page.Cursor
 		}
-		if got := routertest.IdsOf(page.Docs); !slices.Equal(got, want[i:i+1]) {
-			t.Errorf("at the position of %s, the tail has %v", d.ID, got)
-		}
-		q.Cursor = page.Cursor
+	}
+}
+
+// The next page of a tail is a new query, so canceling an idle one could not stop it.
+func TestIdleTailIsNotListed(t *testing.T) {
+	c := newOrderedCluster(t, 1, api.CollectionOptions{Order: api.OrderByInsertion})
+	c.insert(0, "1")
+	s := c.session(0)
+	if _, e := s.Find(t.Context(), &api.FindRequest{Collection: "log", Tail: true}, nil); e != nil {
+		t.Fatal(e)
+	}
+	if listed := s.e.Opts.Running.List(); len(listed) > 0 {
+		t.Errorf("the running queries are %+v", listed)
 	}
 }
 

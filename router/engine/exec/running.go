@@ -33,6 +33,9 @@ func (f *findExecution) position(caller *auth.Principal) running.Place {
 // pause keeps a query listed while its client is expected to continue it.
 func (f *findExecution) pause(caller *auth.Principal, page *api.FindPage) {
 	f.running.Gave(len(page.Docs))
+	if f.want.Tail { // its next page is a new query
+		return
+	}
 	if wanted := f.want.Limit; len(page.Cursor) > 0 && f.want.Within == "" && (wanted == 0 || uint64(len(page.Docs)) < wanted) {
 		f.running.Pause(f.position(caller))
 	}
