@@ -91,7 +91,7 @@ func TestLoneLeaderWaits(t *testing.T) {
 	if l.mayWriteAsync(nil) {
 		t.Error("a lone leader goes ahead of its disk")
 	}
-	three := seeded(t, 3, 1, nil)
+	three := seeded(t, 3, 1, steady)
 	if l := three.leader(1); !l.mayWriteAsync(nil) {
 		t.Error("the leader of three does not go ahead")
 	}

@@ -242,7 +242,7 @@ func TestReadIgnoresLearners(t *testing.T) {
 
 // A voter that lost its data does not confirm as the one it was.
 func TestConfirmNamesTheIncarnation(t *testing.T) {
-	c := seeded(t, 3, 1, nil)
+	c := seeded(t, 3, 1, steady)
 	l := c.leader(1)
 	asked := l.raft.CurrentTerm()
 	ask := func(to raft.ServerID, term uint64) (bool, error) {

@@ -743,7 +743,7 @@ func TestReadAtWaitsForItsDocuments(t *testing.T) {
 // A leader that has an entry with an unknown outcome is being deposed, though it has not noticed yet. The entry may
 // still be committed, with a timestamp below the floor. A read at that timestamp would have missed it.
 func TestNoPromiseBesideLostEntry(t *testing.T) {
-	c := seeded(t, 3, 1, nil)
+	c := seeded(t, 3, 1, steady)
 	l := c.leader(1)
 	now, err := l.ReadClock(ctxFor(t, 2*time.Second), nil)
 	if err != nil {
@@ -767,7 +767,10 @@ func TestNoPromiseBesideLostEntry(t *testing.T) {
 
 // A full queue rejects commands. The accepted ones complete.
 func TestOverload(t *testing.T) {
-	c := seeded(t, 3, 1, func(_ placement.NodeID, cfg *Config) { cfg.QueueCommands = 50 })
+	c := seeded(t, 3, 1, func(id placement.NodeID, cfg *Config) {
+		steady(id, cfg)
+		cfg.QueueCommands = 50
+	})
 	l := c.leader(1)
 	body := raw(t, map[string]any{"v": 1})
 	var cmds []fsm.Command
@@ -820,7 +823,7 @@ func TestNoMajority(t *testing.T) {
 // An entry that was proposed in another term than the one it got is dropped by
 // every replica, and its proposer learns that nothing was done.
 func TestEntryOfAnotherTermIsDropped(t *testing.T) {
-	c := seeded(t, 3, 1, nil)
+	c := seeded(t, 3, 1, steady)
 	l := c.leader(1)
 	data, err := fsm.AppendEntry(nil, []fsm.Command{write(api.OpPut, "ghost", raw(t, map[string]any{"v": 1}))})
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 // TestTwoLooks reads optimistically at a follower, and validates at the leader against a transaction that is
 // committed but not yet resolved.
 func TestTwoLooks(t *testing.T) {
-	c := seeded(t, 3, 1, nil)
+	c := seeded(t, 3, 1, steady)
 	c.must(1, write(api.OpPut, "a", raw(t, map[string]any{"n": 1})))
 	l := c.leader(1)
 	var follower *Group
