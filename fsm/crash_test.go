@@ -281,6 +281,24 @@ func TestCrashesOfInstall(t *testing.T) {
 	}
 }
 
+// A snapshot can arrive after the replica has applied its entries in memory. The log is truncated all the same.
+func TestOvertakenInstallIsDurable(t *testing.T) {
+	const at = 10
+	ref := makeReference(t, 1, at+1)
+	source := newReplica(t, nil)
+	source.mustApply(ref.log[:at]...)
+	for _, applied := range []int{at, at + 1} {
+		mem := pvfs.NewCrashableMem()
+		r := newReplica(t, mem)
+		r.mustApply(ref.log[:applied]...)
+		copyTo(t, source, r)
+		restarted := newReplica(t, mem.CrashClone(pvfs.CrashCloneCfg{}))
+		if got := restarted.Applied(); got < source.Applied() {
+			t.Errorf("with %d entries applied before the install of %d, a crash leaves %d", applied, source.Applied(), got)
+		}
+	}
+}
+
 // finishInstall does what a node does at its start with an import it finds.
 func (ref *reference) finishInstall(t *testing.T, name string, p crashPoint, at uint64) bool {
 	t.Helper()

@@ -222,6 +222,7 @@ const (
 	LogUnsynced       Name = "log-unsynced"       // the log is not synced
 	LogCutTooFar      Name = "log-cut-too-far"    // the log is truncated beyond the flushed state
 	MarkerUnflushed   Name = "marker-unflushed"   // a snapshot's marker is written without a flush
+	InstallUnflushed  Name = "install-unflushed"  // a snapshot that Apply has overtaken is dropped without a flush
 	ClockBelieved     Name = "clock-believed"     // a node trusts its own wall clock over the agreed time
 	InstallUnfinished Name = "install-unfinished" // a snapshot install that a crash interrupted is not resumed
 	PartUnchecked     Name = "part-unchecked"     // a store of another node, or an outdated one, is accepted

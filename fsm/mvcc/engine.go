@@ -385,6 +385,16 @@ func (e *Engine) Flush() error {
 	return e.flushErr
 }
 
+// FlushNow is like Flush, but works at full speed. It is for callers that hold up a replica.
+func (e *Engine) FlushNow() error {
+	if err := e.acquire(); err != nil {
+		return err
+	}
+	defer e.release()
+	defer e.pacer.suspend()()
+	return dbOf(e).Flush()
+}
+
 // flushSoon starts a flush and does not wait for it.
 func (e *Engine) flushSoon() error {
 	e.freed.Store(0)
@@ -472,12 +482,7 @@ func (e *Engine) replace(g placement.GroupID, paths []string) error {
 // RemoveGroup durably removes all rows of a group, which must no longer be written. It flushes first: otherwise the
 // removal would wait for a flush, and block the writes of all other groups meanwhile.
 func (e *Engine) RemoveGroup(g placement.GroupID) error {
-	if err := e.acquire(); err != nil {
-		return err
-	}
-	defer e.pacer.suspend()()
-	err := dbOf(e).Flush()
-	if e.release(); err != nil {
+	if err := e.FlushNow(); err != nil {
 		return err
 	}
 	return e.replace(g, nil)

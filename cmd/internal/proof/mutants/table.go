@@ -49,6 +49,7 @@ var (
 	oneBatch        = catcher{ring: "unit", pkg: "fsm", run: "^TestEffectAndIndexAreOne$", seconds: 30}
 	hostCrash       = catcher{ring: "crash", pkg: "shardgroup", run: "^TestHostCrash$", args: []string{"-test.short"}, seconds: 60}
 	installCrash    = catcher{ring: "crash", pkg: "shardgroup", run: "^TestSnapshotInstallCrash$", seconds: 60}
+	overtaken       = catcher{ring: "unit", pkg: "fsm", run: "^TestOvertakenInstallIsDurable$", seconds: 10}
 	oldAnswers      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadIgnoresOldAnswers$", seconds: 30}
 	learners        = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadIgnoresLearners$", seconds: 30}
 	heartbeat       = catcher{ring: "cluster", pkg: "shardgroup/transport", run: "^TestHeartbeatCannotDiverge$", seconds: 60}
@@ -551,6 +552,7 @@ var table = []row{
 	{mutant.MoveCommittedEarly, "a move is committed before the target has everything", simMoves, `lost|do not go on|was not done|it should own`, 3},
 
 	{mutant.AppliedApart, "the applied index is committed after the effect", oneBatch, `two batches`, 3},
+	{mutant.InstallUnflushed, "a snapshot that Apply has overtaken is dropped without a flush", overtaken, `a crash leaves`, 1},
 	{mutant.MarkerUnflushed, "a snapshot's marker is written without a flush", hostCrash, `crash \d+: .*state is older than the log`, 3},
 	{mutant.LogCutTooFar, "the log is cut above what is on disk of the state", hostCrash, `crash \d+: .*log lacks entries of`, 3},
 	{mutant.LogUnsynced, "the log is not synced", hostCrash, `the data directory is not whole|increments were acknowledged`, 3},
