@@ -249,7 +249,7 @@ func pebbleOptions(e *Engine) *pebble.Options {
 		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{collectTimes},
 		Logger:                      engineLogger{e},
 		EventListener: &pebble.EventListener{
-			BackgroundError: e.die,
+			BackgroundError: e.backgroundError,
 			DataCorruption:  func(i pebble.DataCorruptionInfo) { e.die(fmt.Errorf("%w %s: %w", ErrDamagedTable, i.Path, i.Details)) },
 			FlushBegin:      func(pebble.FlushInfo) { e.pacer.beginFlush() },
 			WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
@@ -358,6 +358,14 @@ func (e *Engine) acquire() error {
 }
 
 func (e *Engine) release() { e.open.RUnlock() }
+
+// backgroundError treats every error of a flush or a compaction as fatal, except a cancellation. Replacing a group's
+// rows cancels the flushes and compactions whose key range includes the group, and Pebble repeats them.
+func (e *Engine) backgroundError(err error) {
+	if !errors.Is(err, pebble.ErrCancelledCompaction) {
+		e.die(err)
+	}
+}
 
 // die reports the first fatal error.
 func (e *Engine) die(err error) {

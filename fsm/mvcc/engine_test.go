@@ -3,6 +3,7 @@ package mvcc
 import (
 	"errors"
 	"os"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -12,6 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	pvfs "github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/impossibledb/idb/placement"
 )
 
 // A disk that breaks while the engine is closed ends the closing: the engine
@@ -211,6 +214,69 @@ func TestOpenOnFullDisk(t *testing.T) {
 			case <-time.After(20 * time.Second):
 				t.Fatalf("with room for %d writes the opening does not end", free)
 			}
+		}
+	}
+}
+
+// heldFlush holds every file of a flush until resume is closed.
+type heldFlush struct {
+	pvfs.FS
+	began  func()
+	resume chan struct{}
+}
+
+func (fs *heldFlush) Unwrap() pvfs.FS { return fs.FS }
+
+func (fs *heldFlush) Create(name string, category pvfs.DiskWriteCategory) (pvfs.File, error) {
+	if category == "pebble-memtable-flush" {
+		fs.began()
+		<-fs.resume
+	}
+	return fs.FS.Create(name, category)
+}
+
+// Replacing a group's rows cancels a flush that has rows of groups on both sides of it. Pebble repeats the flush.
+func TestInstallDuringFlush(t *testing.T) {
+	source := testEngine(t, false)
+	fill(t, source, 2, 10, 1, 100, 2)
+	snapshot := stream(t, source, 2, 1)
+	for _, inline := range []bool{true, false} {
+		mem := pvfs.NewCrashableMem()
+		began := make(chan struct{})
+		fs := &heldFlush{FS: mem, began: sync.OnceFunc(func() { close(began) }), resume: make(chan struct{})}
+		onFatal := func(err error) { t.Errorf("inline %v: fatal: %v", inline, err) }
+		e, err := OpenEngine("state", EngineOptions{FS: fs, MemTableBytes: 64 << 20, InlineValues: inline, OnFatal: onFatal})
+		if err != nil {
+			t.Fatal(err)
+		}
+		fill(t, e, 1, 10, 1, 400, 1)
+		fill(t, e, 3, 50000, 1, 400, 3) // Pebble notices the cancellation between two tables
+		imported, err := take(e, 2, snapshot, len(snapshot))
+		if err != nil {
+			t.Fatal(err)
+		}
+		flushed := make(chan error, 1)
+		go func() { flushed <- e.Flush() }()
+		<-began
+		err = e.Install(imported)
+		close(fs.resume)
+		if err = errors.Join(err, <-flushed); err != nil {
+			t.Fatal(err)
+		}
+		if n := dbOf(e).Metrics().Flush.Count; n != 2 {
+			t.Errorf("inline %v: %d flushes, want a canceled and a repeated one", inline, n)
+		}
+		restarted, err := OpenEngine("state", EngineOptions{FS: mem.CrashClone(pvfs.CrashCloneCfg{})})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for g, origin := range map[placement.GroupID]*Engine{1: e, 2: source, 3: e} {
+			if got, want := dump(t, restarted, g), dump(t, origin, g); got != want {
+				t.Errorf("inline %v: after a crash %s has %s, want %s", inline, g, got, want)
+			}
+		}
+		if err := errors.Join(restarted.Close(), e.Close()); err != nil {
+			t.Error(err)
 		}
 	}
 }
