@@ -582,7 +582,7 @@ var table = []row{
 	{mutant.AppendRepeated, "the retry of an append ignores its session record", simStream, `applied twice`, 5},
 	{mutant.PositionByLocalClock, "an insert in insertion order does not look at the clocks of the other groups", simTail, `out of order`, 40},
 	{mutant.TailWithoutSnapshot, "a tail continues from its node's clock, not from its snapshot", simTail, `skipped document`, 10},
-	{mutant.TailAtClosed, "a tail reads at the closed timestamp, which may be among a transaction's positions", splitTail, `the tail has`, 1},
+	{mutant.TailAtClosed, "a tail reads at the closed timestamp, which may be among a transaction's positions", splitTail, `the tail of whole documents has`, 1},
 	{mutant.EraseTooFar, "an erasure also removes the versions of a document's later owner", simErase, `version lost`, 3},
 	{mutant.EraseUnannounced, "a feed silently skips the deletion of an erased ID", simErase, `deletion missed`, 3},
 
