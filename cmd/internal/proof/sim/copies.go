@@ -236,8 +236,8 @@ func (x *stage) checkCopies(ctx context.Context) []error {
 		if i := slices.IndexFunc(gaps, func(gap [2]client.Timestamp) bool { return gap[0] < at && at < gap[1] }); i >= 0 {
 			at = gaps[i][1]
 		}
-		missing := append(undroppedNames(all, at), droppedDuring(all, at)...)
-		if err := x.compareCopy(ctx, store, at, missing); err != nil {
+		missing := append(droppedAround(all, at), droppedDuring(all, at)...)
+		if err := x.compareCopy(ctx, store, at, missing, beingDropped(all, at)); err != nil {
 			wrong = append(wrong, fmt.Errorf("the copies as of %v: %w", at, err))
 		}
 	}
@@ -245,9 +245,10 @@ func (x *stage) checkCopies(ctx context.Context) []error {
 	return wrong
 }
 
-// undroppedNames returns the names, as of a moment, of the collections that were dropped at the time of the
-// backups before and after it, and undropped in between. No backup has their documents of that moment.
-func undroppedNames(all []*backup.Copy, at client.Timestamp) (names []string) {
+// droppedAround returns the names, as of a moment, of the collections that are dropped in the backups before and
+// after it, and existed in between: they were undropped, or the earlier backup lasted until their drop. No backup
+// has their documents of that moment.
+func droppedAround(all []*backup.Copy, at client.Timestamp) (names []string) {
 	i := slices.IndexFunc(all, func(c *backup.Copy) bool { return c.Time >= at })
 	if i < 1 {
 		return nil
@@ -258,7 +259,10 @@ func undroppedNames(all []*backup.Copy, at client.Timestamp) (names []string) {
 		undropped := slices.ContainsFunc(next.Catalog, func(c api.CatalogChange) bool {
 			return c.Collection.ID == k.ID && c.What == api.CatalogCreated && c.From != ""
 		})
-		if k.Has == backup.Lost && undropped && !wasLive {
+		interrupted := slices.ContainsFunc(previous.Dropped, func(was backup.Collection) bool {
+			return was.ID == k.ID && was.DroppedAt == previous.Time+1
+		})
+		if k.Has == backup.Lost && k.DroppedAt > at && (undropped || interrupted) && !wasLive {
 			name, _ := api.NameBefore(api.ChangesAfter(next.Catalog, uint64(at)), k.ID)
 			names = append(names, name)
 		}
@@ -274,6 +278,21 @@ func droppedDuring(all []*backup.Copy, at client.Timestamp) (names []string) {
 			if c.Time == at && k.Has == backup.Lost && k.DroppedAt == at+1 && !backup.LeftOut(k.Name) {
 				names = append(names, k.Name)
 			}
+		}
+	}
+	return names
+}
+
+// beingDropped returns the collections whose drop had begun at a moment, and had not ended in every group. A backup
+// may count them as dropped, while a read of that moment finds them after an undrop.
+func beingDropped(all []*backup.Copy, at client.Timestamp) (names []string) {
+	changed := map[uint32]bool{}
+	for _, c := range all {
+		for _, change := range api.ChangesAfter(c.Catalog, uint64(at)) {
+			if change.What == api.CatalogGone && !changed[change.Collection.ID] {
+				names = append(names, change.Collection.Name)
+			}
+			changed[change.Collection.ID] = true
 		}
 	}
 	return names
@@ -297,8 +316,10 @@ func (x *stage) letGo(ctx context.Context) (wrong []error) {
 }
 
 // compareCopy restores a moment and compares it, document by document, with a scan as of then. The restore
-// must report the missing collections as incomplete.
-func (x *stage) compareCopy(ctx context.Context, store backup.Store, at client.Timestamp, missing []string) error {
+// must report the missing collections as incomplete. It has those that were being dropped whole, or not at all.
+func (x *stage) compareCopy(
+	ctx context.Context, store backup.Store, at client.Timestamp, missing, dropping []string,
+) error {
 	to := &restored{documents: map[string]map[string][]byte{}}
 	done, err := backup.Restore(ctx, store, to, backup.RestoreOptions{At: at})
 	if err != nil {
@@ -324,7 +345,10 @@ func (x *stage) compareCopy(ctx context.Context, store backup.Store, at client.T
 				return err
 			}
 		}
-		have := to.documents[info.Name] // missing if it was about to be created then
+		have, created := to.documents[info.Name] // missing if it was about to be created then
+		if !created && slices.Contains(dropping, info.Name) {
+			continue
+		}
 		want := 0
 		for d, err := range x.db.Collection(info.Name).Scan(ctx, client.AtTimestamp(at)) {
 			if errors.Is(err, client.ErrHistoryExpired) || errors.Is(err, client.ErrCollectionDropped) {
