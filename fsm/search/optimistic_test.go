@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 func (c corpus) logEntries() (n uint64) {
@@ -18,7 +19,9 @@ func (c corpus) logEntries() (n uint64) {
 }
 
 // A search with a limit equals one at a snapshot, and writes no log entry if the index is as at the previous search.
-func TestOptimisticSearch(t *testing.T) {
+func TestOptimisticSearch(t *testing.T) { routertest.InVirtualTime(t, testOptimisticSearch) }
+
+func testOptimisticSearch(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 2))
 	c := newCorpus(t, 3, searchIndex(t, everyType))
 	for i := range 200 {
@@ -42,6 +45,10 @@ func TestOptimisticSearch(t *testing.T) {
 
 // The scores depend on documents that do not match, and the terms on those that no document had.
 func TestOptimisticSearchValidatesStatistics(t *testing.T) {
+	routertest.InVirtualTime(t, testOptimisticSearchValidatesStatistics)
+}
+
+func testOptimisticSearchValidatesStatistics(t *testing.T) {
 	for _, tc := range []struct{ id, body string }{{"new", `{"t":"other"}`}, {"b", `{"t":"coffer"}`}} {
 		const spec = `{"text":{"path":"t","query":"coffee","fuzzy":{}}}`
 		c := newCorpus(t, 1, searchIndex(t, `{"mappings":{"fields":{"t":{"type":"string"}}}}`), `{"t":"coffee"}`)

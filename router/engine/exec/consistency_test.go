@@ -108,7 +108,9 @@ func TestLargePlans(t *testing.T) {
 }
 
 // An optimistic scan notices an insert into any partition.
-func TestSmallFindValidatesScans(t *testing.T) {
+func TestSmallFindValidatesScans(t *testing.T) { InVirtualTime(t, testSmallFindValidatesScans) }
+
+func testSmallFindValidatesScans(t *testing.T) {
 	c := NewFakeCluster(t, 3, 2)
 	FillItems(t, c, 10)
 	for n := range 12 {
@@ -219,7 +221,9 @@ func TestDependenciesWithSlowLeaders(t *testing.T) {
 }
 
 // An unfiltered count reads counters without a log entry, and notices an insert before its validation.
-func TestSmallFindCountsAll(t *testing.T) {
+func TestSmallFindCountsAll(t *testing.T) { InVirtualTime(t, testSmallFindCountsAll) }
+
+func testSmallFindCountsAll(t *testing.T) {
 	c := NewFakeCluster(t, 3, 2)
 	FillItems(t, c, 2000)
 	size := func() uint64 {
@@ -300,6 +304,10 @@ func TestSmallFindSkipsForDistinct(t *testing.T) {
 // A find in one group confirms the leadership before it reads, and one in several groups afterwards. Both see a
 // write that follows their read.
 func TestSmallFindConfirmsOneGroupEarly(t *testing.T) {
+	InVirtualTime(t, testSmallFindConfirmsOneGroupEarly)
+}
+
+func testSmallFindConfirmsOneGroupEarly(t *testing.T) {
 	for groups := 1; groups <= 2; groups++ {
 		c := NewFakeCluster(t, 3, groups)
 		FillItems(t, c, 20)

@@ -79,7 +79,9 @@ func TestSmallFind(t *testing.T) {
 
 // TestSmallFindLooksAgain: what changes between the looks is looked at again, twice at most; what
 // else changes is not.
-func TestSmallFindLooksAgain(t *testing.T) {
+func TestSmallFindLooksAgain(t *testing.T) { InVirtualTime(t, testSmallFindLooksAgain) }
+
+func testSmallFindLooksAgain(t *testing.T) {
 	c := NewFakeCluster(t, 3, 3)
 	FillItems(t, c, 100)
 	c.CreateIndex(t, "items", By("city"))
@@ -125,7 +127,9 @@ func TestSmallFindLooksAgain(t *testing.T) {
 
 // TestSmallFindIsOfOneMoment: when one group has to be looked at again, what was seen in the other
 // one may have changed since.
-func TestSmallFindIsOfOneMoment(t *testing.T) {
+func TestSmallFindIsOfOneMoment(t *testing.T) { InVirtualTime(t, testSmallFindIsOfOneMoment) }
+
+func testSmallFindIsOfOneMoment(t *testing.T) {
 	c := NewFakeCluster(t, 3, 2)
 	ids := map[placement.GroupID]string{} // one document in each group
 	put := func(id string, n int) {

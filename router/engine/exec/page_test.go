@@ -116,7 +116,9 @@ func TestSmallFindSkipsEntries(t *testing.T) {
 }
 
 // A page is validated as a whole: a write before it, between the positions and the documents, moves it.
-func TestSmallFindValidatesSkipped(t *testing.T) {
+func TestSmallFindValidatesSkipped(t *testing.T) { InVirtualTime(t, testSmallFindValidatesSkipped) }
+
+func testSmallFindValidatesSkipped(t *testing.T) {
 	c := NewFakeCluster(t, 3, 2)
 	withoutTimeLimits(t, c)
 	for i := range 30 {
@@ -158,7 +160,9 @@ func TestCoveredTypedIDs(t *testing.T) {
 }
 
 // A sort by _id and a range of IDs read only their part of the collection, whatever types the IDs have.
-func TestSmallFindByIDOrder(t *testing.T) {
+func TestSmallFindByIDOrder(t *testing.T) { InVirtualTime(t, testSmallFindByIDOrder) }
+
+func testSmallFindByIDOrder(t *testing.T) {
 	c := NewFakeCluster(t, 3, 3)
 	withoutTimeLimits(t, c)
 	r := anything{rand.New(rand.NewPCG(5, 5))}

@@ -259,7 +259,9 @@ func TestGlobalIndexEnds(t *testing.T) {
 
 // TestGlobalIndexLooksAgain: a value goes from one document to another while a query looks at its
 // entries and then at the documents. At every instant one of them has it.
-func TestGlobalIndexLooksAgain(t *testing.T) {
+func TestGlobalIndexLooksAgain(t *testing.T) { InVirtualTime(t, testGlobalIndexLooksAgain) }
+
+func testGlobalIndexLooksAgain(t *testing.T) {
 	c := NewFakeCluster(t, 3, 4)
 	c.Put("n1", "items", "a", M{"v": 1})
 	c.Put("n1", "items", "b", M{"v": 2})

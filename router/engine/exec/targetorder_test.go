@@ -121,7 +121,9 @@ func fillTenants(t *testing.T, c *FakeCluster) {
 }
 
 // TestTargetedGroups counts the groups that queries contact in a cluster of 80.
-func TestTargetedGroups(t *testing.T) {
+func TestTargetedGroups(t *testing.T) { InVirtualTime(t, testTargetedGroups) }
+
+func testTargetedGroups(t *testing.T) {
 	c := NewSizedCluster(t, 3, 80, 1, 271)
 	fillTenants(t, c)
 	c.CreateUnique(t, "items", By("u"))
