@@ -173,7 +173,7 @@ type Snapshot interface {
 	// Resident reads the entries of one key in no order, from memory if it can (resident.go).
 	Resident(in int, x *plan.Index, read *ResidentRead) error
 	// Clock returns a timestamp at or above that of every write that the group had acknowledged when the snapshot was
-	// requested. A write after the call has a later timestamp.
+	// requested. A write after the call has a later timestamp, unless its transaction was prepared before.
 	Clock() hlc.Timestamp
 	// Level returns the group's cluster level.
 	Level() placement.Level

@@ -319,6 +319,7 @@ const (
 	UniqueUntaken    Name = "unique-untaken"     // a document is written without the entry of its value
 	UniqueKept       Name = "unique-kept"        // an entry is not deleted with its value
 	UniqueGivenEarly Name = "unique-given-early" // an entry is deleted before the write is decided
+	LateCommitUnseen Name = "late-commit-unseen" // the rejection for a missing document misses an insert that was prepared earlier
 )
 
 // Defects of query semantics.

@@ -171,6 +171,9 @@ func (t *Transaction) entryConflict(c *txn.Conflict) *api.Error {
 	case api.CodeTxnConflict:
 		return api.Refuse(c.Code, "%s: %s is held by transaction %s (run the transaction again)", s, value, c.Holder)
 	case api.CodeDuplicateValue:
+		if c.Detail == e.id { // a validation of the reads misses a document that has come and gone
+			return api.Refuse(api.CodeTxnConflict, "%s: was written since it was read (run the transaction again)", s)
+		}
 		if e.of != "" {
 			return api.Refuse(c.Code, "%s: %s is held by %s (unique index %s)", s, value, router.ShowID(c.Detail), e.of)
 		}

@@ -322,7 +322,7 @@ func (w *evaluatedWrite) transaction() *commit.Transaction {
 }
 
 // read returns the newest version of the document (zero: none), and its next body (nil: a delete) or the
-// reason to reject the write. Any later write has a timestamp above since.
+// reason to reject the write. A later write has a timestamp above since, unless it was prepared already.
 //
 // An optimistic read saves the leadership confirmation, because the commit validates the version. It has no
 // since, without which the rejection of a missing document cannot be validated.
@@ -435,12 +435,17 @@ func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old 
 }
 
 // unchanged validates that the document is still at the version that was read. If there was none (at is
-// zero), it must not have existed at any time after since.
+// zero), it must still be missing, and must not have been written after since. Both are needed: the document
+// may have come and gone, and a transaction that was prepared before the read may commit at or below since.
 func (w *evaluatedWrite) unchanged(at, since hlc.Timestamp) txn.Part {
+	part := txn.Part{Reads: []txn.Read{{Collection: w.key.Collection, ID: w.key.ID, At: at}}}
 	if at == 0 {
-		return txn.Part{Ranges: []txn.Range{{Collection: w.key.Collection, From: w.key.ID, To: w.key.ID, At: since}}}
+		part.Ranges = []txn.Range{{Collection: w.key.Collection, From: w.key.ID, To: w.key.ID, At: since}}
+		if mutant.On(mutant.LateCommitUnseen) {
+			part.Reads = nil
+		}
 	}
-	return txn.Part{Reads: []txn.Read{{Collection: w.key.Collection, ID: w.key.ID, At: at}}}
+	return part
 }
 
 // reject records a rejection under the request ID, if the document is unchanged. The reason and the

@@ -180,6 +180,7 @@ var (
 	searchValidated = catcher{ring: "unit", pkg: "fsm/search", run: "^TestOptimisticSearchValidatesStatistics$", seconds: 20}
 	searchScores    = catcher{ring: "unit", pkg: "fsm/search", run: "^TestScoresAreClusterWide$", seconds: 20}
 	hooked          = catcher{ring: "unit", pkg: "router/engine/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
+	lateCommit      = catcher{ring: "unit", pkg: "router/engine/mutate", run: "^TestOwnValueOfLateCommit$", seconds: 10}
 	laggingNode     = catcher{ring: "unit", pkg: "router/engine", run: "^TestDropReachesLaggingNode$", seconds: 10}
 	timeOfDay       = catcher{ring: "unit", pkg: "router/engine", run: "^TestTimestampsFollowTimeOfDay$", seconds: 10}
 	laggingRename   = catcher{ring: "unit", pkg: "router/engine", run: "^TestRenameReachesLaggingNode$", seconds: 10}
@@ -499,6 +500,7 @@ var table = []row{
 	{mutant.UniqueUntaken, "a unique entry is not taken", uniqueRules, `want a duplicate value, got <nil>`, 3},
 	{mutant.UniqueKept, "a unique entry is not given up", uniqueRules, `is held by|has no entry`, 3},
 	{mutant.UniqueGivenEarly, "a unique entry is given up before the decision", simUnique, `duplicate value`, 20},
+	{mutant.LateCommitUnseen, "a write is rejected for a value of its own document", lateCommit, `is held by doc`, 1},
 
 	{mutant.ReferenceTargetUnread, "a commit does not require the target of a reference", simReference, `dangling reference`, 8},
 	{mutant.ReferrersUnprotected, "a delete does not validate its search for referencing documents", lateReferrer, `a reference dangles`, 1},
