@@ -26,6 +26,7 @@ type uniqueEntry struct {
 	id   string // the document that acquires or releases it
 	text string // the field and its value; empty for a release
 	of   string // the unique index; empty: a unique field
+	read bool   // the commit validates the document's version; an insert may be blind
 }
 
 // addEntries adds a transaction's changes of unique index entries to its parts. A value may move between its
@@ -48,7 +49,7 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 		var entry uniqueEntry // describing a constraint reads the document, so its values share that
 		for i, h := range d.takes {
 			if i == 0 || h.Constraint != d.takes[i-1].Constraint {
-				entry = uniqueEntry{d.id(), d.set.Text(h.Constraint, d.values), d.set.Index(h.Constraint)}
+				entry = uniqueEntry{d.id(), d.set.Text(h.Constraint, d.values), d.set.Index(h.Constraint), d.read || d.fetched}
 			}
 			t.names[h.Collection] = d.coll.Name
 			name := entryName(&h)
@@ -171,7 +172,7 @@ func (t *Transaction) entryConflict(c *txn.Conflict) *api.Error {
 	case api.CodeTxnConflict:
 		return api.Refuse(c.Code, "%s: %s is held by transaction %s (run the transaction again)", s, value, c.Holder)
 	case api.CodeDuplicateValue:
-		if c.Detail == e.id { // a validation of the reads misses a document that has come and gone
+		if e.read && c.Detail == e.id { // a validation of the reads misses a document that has come and gone
 			return api.Refuse(api.CodeTxnConflict, "%s: was written since it was read (run the transaction again)", s)
 		}
 		if e.of != "" {

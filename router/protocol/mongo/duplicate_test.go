@@ -1,6 +1,7 @@
 package mongo
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -65,5 +66,35 @@ func TestDuplicateWithoutIndexOrHolder(t *testing.T) {
 	got, ok := write.duplicated(t.Context(), "d.c", nil, hidden).(*Error)
 	if !ok || got.duplicate == nil || !strings.HasPrefix(got.Text, "E11000") || !strings.Contains(got.Text, "k 1 is held") {
 		t.Errorf("an update under a policy: %v", got)
+	}
+}
+
+// An insert does not read its document first, so the commit can meet the document's own unique value before its ID.
+func TestSameDocumentTwice(t *testing.T) {
+	c := routertest.NewFakeCluster(t, 3, 8)
+	options := api.CollectionOptions{Unique: []api.Unique{{Fields: []string{"u"}}}}
+	create := &api.CreateCollectionRequest{Name: "d.field", Options: options}
+	if err := c.Serve("n1", api.KindCreateCollection, create, new(api.CollectionInfo)); err != nil {
+		t.Fatal(err)
+	}
+	c.Put("n1", "d.index", "first", routertest.M{"u": "first"})
+	c.CreateUnique(t, "d.index", api.IndexSpec{Name: "u_1", Fields: []api.IndexField{{Path: "u"}}})
+	_, addr := serve(t, Options{Engine: routertest.Component[*engine.Engine](c.Nodes["n1"].Router)})
+	k := dial(t, addr)
+	for _, collection := range []string{"field", "index"} {
+		for n := range 16 { // the document's partition comes before that of its value, or after it
+			same, other := fmt.Sprintf(`{"_id":%d,"u":%[1]d}`, n), fmt.Sprintf(`{"u":%d}`, 100+n)
+			insert := func(documents string) string {
+				return k.ask(`{"insert":"` + collection + `","documents":[` + documents + `],"ordered":false,"$db":"d"}`)
+			}
+			if got := insert(same); strings.Contains(got, "writeErrors") {
+				t.Fatal(got)
+			}
+			for documents, count := range map[string]string{same: `"n":0`, same + "," + other: `"n":1`} {
+				if got := insert(documents); !strings.Contains(got, "index: _id_ dup key") || !strings.Contains(got, count) {
+					t.Errorf("%s, %s: %s", collection, documents, got)
+				}
+			}
+		}
 	}
 }
