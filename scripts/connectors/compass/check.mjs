@@ -24,6 +24,15 @@ async function enter(id, text) {
   await element(id).locator(".cm-content").fill(text);
 }
 
+// Soon after an empty filter gets the focus, Compass sets it to {}. That replaces any text entered meanwhile.
+async function enterFilter(text) {
+  const id = "query-bar-option-filter-input";
+  await element(id).locator(".cm-content").focus();
+  await shows(id, "{}");
+  await page.evaluate(() => new Promise((resolve) => requestIdleCallback(resolve))); // React's effects have run
+  await enter(id, text);
+}
+
 await step("connect and list the collections", async () => {
   await openCompass(page, uri);
   await page.getByRole("treeitem").hover();
@@ -34,7 +43,7 @@ await step("connect and list the collections", async () => {
 });
 
 await step("filter and explain", async () => {
-  await enter("query-bar-option-filter-input", '{ status: "new" }');
+  await enterFilter('{ status: "new" }');
   await element("query-bar-apply-filter-button").click();
   await shows("crud-document-count-display", "of 10");
   await element("query-bar-explain-button").click();
