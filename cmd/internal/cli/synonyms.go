@@ -25,6 +25,7 @@ func aliases(parent, name string) []string {
 // suggestions maps the top-level commands of other databases to the nearest command of idb.
 var suggestions = map[string]string{
 	"insert": "put --if-absent",
+	"add":    "put --if-absent",
 	"upsert": "put",
 	"select": "find",
 	"tail":   "find --follow",
@@ -36,6 +37,7 @@ var suggestions = map[string]string{
 	"status": "cluster status",
 	"health": "cluster status",
 	"ping":   "cluster status",
+	"kill":   "query cancel",
 	"start":  "node",
 	"serve":  "node",
 	"server": "node",
@@ -56,6 +58,10 @@ func nearestMeaning(l line, word string) string {
 		return "create"
 	case word == "kill" && l.cmd.Command("cancel") != nil:
 		return "cancel"
+	case word == "kill" && l.cmd.Command("abort") != nil:
+		return "abort"
+	case word == "health" && l.cmd.Command("status") != nil:
+		return "status"
 	case l.name() == "idb user" && (word == "grant" || word == "revoke"):
 		return "roles"
 	}
