@@ -16,6 +16,12 @@ import (
 // hiddenDocument stands in errors for the ID of a document that the user may not read.
 const hiddenDocument = "a document that the user may not read"
 
+// otherDocument stands for it under an access policy, by which the document may be visible.
+const otherDocument = "another document"
+
+// IsRedactedID reports whether an error has a placeholder where it would name a document.
+func IsRedactedID(text string) bool { return text == hiddenDocument || text == otherDocument }
+
 // failedIndex stands for the reason of a failed build, which names documents and their values.
 const failedIndex = "a document violates the index; the details need the read permission on the whole collection"
 
@@ -180,7 +186,7 @@ func redactHolder(s Scope, collection string, e *api.Error) *api.Error {
 	}
 	redacted, holder := *e, hiddenDocument
 	if s.Restricted(collection) {
-		holder = "another document" // it may be visible
+		holder = otherDocument
 	}
 	redacted.Message = e.Message[:at+len(by)] + holder
 	if index := strings.LastIndex(e.Message, " (unique index "); index > at {

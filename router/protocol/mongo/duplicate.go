@@ -12,6 +12,7 @@ import (
 	keys "github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
@@ -25,19 +26,30 @@ func (d *duplicateKey) write(r *reply) error {
 	return r.value("keyValue", d.value)
 }
 
-// duplicated words that another document has the value of a unique index. document is the one
-// that was to be written; nil: it is not known, and the values are those of the other one.
-func (c *call) duplicated(ctx context.Context, collection string, document doc.Raw, err error) error {
+// parseDuplicate returns the other document and the unique index that a duplicate key error names. ok is false for
+// any other error, and for that of a unique field.
+func parseDuplicate(err error) (holder, index string, ok bool) {
 	if !hasCode(err, api.CodeDuplicateValue) {
-		return err
+		return "", "", false
 	}
 	const of, by = " (unique index ", " is held by "
 	text := err.Error()
 	from, at := strings.LastIndex(text, by), strings.LastIndex(text, of)
 	if from < 0 || at < from {
-		return err // of a unique field
+		return "", "", false
 	}
-	name, _, _ := strings.Cut(text[at+len(of):], ")")
+	index, _, _ = strings.Cut(text[at+len(of):], ")")
+	return text[from+len(by) : at], index, true
+}
+
+// duplicated words that another document has the value of a unique index. document is the one
+// that was to be written; nil: it is not known, and the values are those of the other one.
+func (c *call) duplicated(ctx context.Context, collection string, document doc.Raw, err error) error {
+	holder, name, ok := parseDuplicate(err)
+	if !ok {
+		return err
+	}
+	text := err.Error()
 	var have []api.IndexInfo
 	if described, _ := c.describe(ctx, collection); described != nil {
 		have = slices.Clone(described.Indexes)
@@ -53,10 +65,10 @@ func (c *call) duplicated(ctx context.Context, collection string, document doc.R
 		if catalog.IndexName(indexName(index)) != name {
 			continue
 		}
-		if id, bad := doc.ParseID(text[from+len(by) : at]); bad == nil && name == api.CollatedIDIndex {
+		if id, bad := doc.ParseID(holder); bad == nil && name == api.CollatedIDIndex && !auth.IsRedactedID(holder) {
 			return duplicateID(collection, doc.AppendString(nil, id))
 		}
-		other := c.holder(ctx, collection)(text[from+len(by) : at])
+		other := c.holder(ctx, collection)(holder)
 		if document == nil && other == nil { // a policy hides it, so only the message has the value
 			e := refuseDuplicate(collection, index, doc.EmptyMap(), nil)
 			e.Text = strings.TrimSuffix(e.Text, shellKey(e.duplicate.value)) + text
@@ -93,7 +105,8 @@ func duplicateID(collection string, id doc.Raw) *Error {
 
 // statementError adds the key to the error of a statement that has met a duplicate.
 func (c *call) statementError(ctx context.Context, st *engine.Statement, err error) error {
-	if hasCode(err, api.CodeAlreadyExists) {
+	holder, index, _ := parseDuplicate(err)
+	if hasCode(err, api.CodeAlreadyExists) || index == api.CollatedIDIndex && auth.IsRedactedID(holder) {
 		if id := st.NewID(); id != nil {
 			return duplicateID(st.Collection, id)
 		}

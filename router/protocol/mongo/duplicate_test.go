@@ -98,3 +98,26 @@ func TestSameDocumentTwice(t *testing.T) {
 		}
 	}
 }
+
+// The error of a user who may not read the other document has no ID of it. Its key is then the ID that was written.
+func TestCollatedIDOfHiddenHolder(t *testing.T) {
+	c := routertest.NewFakeCluster(t, 1, 1)
+	e := routertest.Component[*engine.Engine](c.Nodes["n1"].Router)
+	s, addr := serve(t, Options{Engine: e})
+	dial(t, addr).ask(`{"create":"c","collation":{"locale":"en","strength":2},"$db":"d"}`)
+	write := &call{s: s, conn: &conn{}, db: "d", engine: e.SessionOf(t.Context())}
+	insert := &engine.Insertion{ID: "ADA", Key: doc.AppendString(nil, "ADA"), Body: doc.EmptyMap()}
+	for holder, want := range map[string]string{
+		"ada": "ada", "another document": "ADA", "a document that the user may not read": "ADA",
+	} {
+		rejection := api.Refuse(api.CodeDuplicateValue, `d.c/ADA: _id "ADA" is held by %s (unique index _id_)`, holder)
+		got := write.statementError(t.Context(), &engine.Statement{Collection: "d.c", Insert: insert}, rejection)
+		if !strings.Contains(got.Error(), `index: _id_ dup key: { _id: "`+want+`" }`) {
+			t.Errorf("an insert, %s: %v", holder, got)
+		}
+		got = write.duplicated(t.Context(), "d.c", nil, rejection)
+		if text := got.Error(); !strings.Contains(text, "E11000") || !strings.Contains(text, `_id`) || !strings.Contains(text, want) {
+			t.Errorf("a commit, %s: %v", holder, got)
+		}
+	}
+}
