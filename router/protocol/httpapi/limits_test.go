@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -13,7 +12,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/trace"
-	"github.com/impossibledb/idb/fsm/headroom"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/router/routertest"
@@ -167,30 +165,4 @@ func TestTransactionsAndPagesAreCharged(t *testing.T) {
 func createdAt(s *Server, collection string) uint64 {
 	c, _ := s.o.Engine.Opts.Placement.View().Collection(collection)
 	return c.CreatedAt
-}
-
-func TestLargePatchesAreAdmitted(t *testing.T) {
-	routertest.InVirtualTime(t, func(t *testing.T) {
-		s, _ := newTestServer(t)
-		pool := memory.NewPool(64 << 20)
-		s.o.Engine.Memory.Documents = pool
-		body := routertest.Body(t, routertest.M{"s": strings.Repeat("x", 2*headroom.LargeDocument)})
-		conn, _ := net.Pipe()
-		ctx := context.WithValue(t.Context(), connectionKey{}, &connection{Conn: conn})
-		send := func() (int, error) {
-			out := httptest.NewRecorder()
-			w := &liveWriter{call: &call{server: s, r: httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil)}, to: out}
-			w.patch(&api.LivePatch{Op: api.LiveEnter, Doc: api.Document{ID: "a", Body: body}}, false)
-			return out.Body.Len(), w.err
-		}
-		if sent, err := send(); sent < len(body) || err != nil {
-			t.Errorf("%d bytes are sent, %v", sent, err)
-		}
-		if held := pool.Grant(64<<20, 0); held != 64<<20 {
-			t.Errorf("only %d bytes are free afterwards", held)
-		}
-		if sent, err := send(); sent != 0 || api.CodeOf(err) != api.CodeOverloaded {
-			t.Errorf("without memory %d bytes are sent, %v", sent, err)
-		}
-	})
 }

@@ -112,23 +112,59 @@ func serveLiveEvents(ctx context.Context, c *call, in *liveEventsRequest) error 
 			c.writeHeader(eventStreamType)
 			out.printf("retry: 1000\n")
 		}
-		switch {
-		case e != nil:
-			out.printf("event: problem\ndata: %s\n\n", c.problemJSON(e))
-		case len(page.Updates) == 0:
-			// An ID without data moves the client's position, which keeps it within the retained history.
-			out.printf("id: %d-%x\n\n", page.Time, digest)
-		default:
-			digest = page.Updates[0].Digest
-			out.printf("id: %d-%x\ndata: {\"time\":\"%[1]d\",", page.Time, digest)
-			out.result(&page.Updates[0])
-			out.printf("}\n\n")
+		if e != nil {
+			out.problemEvent(e)
+			return nil
 		}
-		if out.end(http.NewResponseController(c.w).Flush) != nil || e != nil {
+		if len(page.Updates) > 0 {
+			digest = page.Updates[0].Digest
+		}
+		if err := out.event(ctx, page, digest); err != nil {
+			out.problemEvent(err)
 			return nil
 		}
 		req = &api.LiveRequest{Set: page.Set, WaitMillis: uint32(keepAliveTime.Milliseconds())}
 	}
+}
+
+// event sends a delivery as one event. An event without data moves the client's position, which keeps it within the
+// retained history.
+func (w *liveWriter) event(ctx context.Context, page *api.LivePage, digest uint64) error {
+	ctx, share := w.call.server.o.Engine.WithShare(ctx)
+	defer share.Release()
+	if err := admitDelivery(ctx, page); err != nil {
+		return err
+	}
+	w.printf("id: %d-%x\n", page.Time, digest)
+	if len(page.Updates) > 0 {
+		w.printf(`data: {"time":"%d",`, page.Time)
+		w.result(&page.Updates[0])
+		w.printf("}\n")
+	}
+	w.printf("\n")
+	return w.end(http.NewResponseController(w.call.w).Flush)
+}
+
+// problemEvent tells the client why the stream ends, unless a write has failed.
+func (w *liveWriter) problemEvent(cause error) {
+	if w.err != nil {
+		return
+	}
+	w.printf("event: problem\ndata: %s\n\n", w.call.problemJSON(cause))
+	_ = w.end(http.NewResponseController(w.call.w).Flush)
+}
+
+// admitDelivery waits for the memory of a delivery's largest document: subscribers share a document, but each has
+// its own JSON of it. It must precede the first write, because no error can follow a part of a message.
+func admitDelivery(ctx context.Context, page *api.LivePage) error {
+	largest := 0
+	for i := range page.Updates {
+		patches := page.Updates[i].Patches
+		for j := range patches {
+			largest = max(largest, len(patches[j].Doc.Body))
+		}
+	}
+	return headroom.Await(ctx, largest)
 }
 
 // problemJSON returns the error that ends a stream or a query, as JSON without a line break.
@@ -175,23 +211,6 @@ func (w *liveWriter) result(u *api.LiveUpdate) {
 }
 
 func (w *liveWriter) patch(p *api.LivePatch, shown bool) {
-	if len(p.Doc.Body) <= headroom.LargeDocument {
-		w.encodePatch(p, shown)
-		return
-	}
-	// Subscribers share the document, but each has its own JSON of it.
-	server := w.call.server
-	ctx, share := server.o.Engine.WithShare(server.closing)
-	defer share.Release()
-	w.err = headroom.Await(ctx, len(p.Doc.Body))
-	if w.err == nil {
-		w.encodePatch(p, shown)
-		w.write()
-	}
-	w.buf = nil
-}
-
-func (w *liveWriter) encodePatch(p *api.LivePatch, shown bool) {
 	w.printf(`{"op":%q`, patchNames[p.Op])
 	if p.Op != api.LiveEnter {
 		w.printf(`,"from":%d`, p.From)

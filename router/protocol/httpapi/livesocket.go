@@ -147,7 +147,7 @@ func (s *liveSocket) deliver(ctx context.Context) error {
 			notBefore = 0
 		}
 		if len(page.Updates) > 0 || reached || time.Since(sent) >= keepAliveTime {
-			if err := s.send(page); err != nil {
+			if err := s.send(ctx, page); err != nil {
 				return err
 			}
 			sent = time.Now()
@@ -161,11 +161,18 @@ func (s *liveSocket) deliver(ctx context.Context) error {
 }
 
 // send writes a delivery as one message.
-func (s *liveSocket) send(page *api.LivePage) error {
+func (s *liveSocket) send(ctx context.Context, page *api.LivePage) error {
+	ctx, share := s.server.o.Engine.WithShare(ctx)
+	defer share.Release()
+	if err := admitDelivery(ctx, page); err != nil {
+		return err
+	}
 	message, err := s.ws.Writer(context.Background(), websocket.MessageText)
 	if err != nil {
 		return err
 	}
+	// The deadline of the last piece must not apply to a later pong or error.
+	defer func() { _ = s.conn().SetWriteDeadline(time.Time{}) }()
 	out := &liveWriter{call: s.call, to: message}
 	out.printf(`{"time":"%d","updates":[`, page.Time)
 	for i := range page.Updates {
