@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/coder/websocket"
+	"github.com/hashicorp/go-hclog"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
@@ -54,6 +55,26 @@ func TestLiveDeliveryWithoutMemory(t *testing.T) {
 	}
 }
 
+func TestStalledSubscriberIsNotLogged(t *testing.T) {
+	routertest.InVirtualTime(t, func(t *testing.T) {
+		s, _ := newTestServer(t)
+		var log strings.Builder
+		s.o.Engine.Log = hclog.New(&hclog.LoggerOptions{Output: &log, Level: hclog.Error})
+		ws := openSocket(t, pipeClient(t, s))
+		if err := ws.Write(t.Context(), websocket.MessageText, []byte(`{}`)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * stallTime) // virtual time
+		if _, _, err := ws.Read(t.Context()); err == nil {
+			t.Error("the subscriber is still connected")
+		}
+		s.Close()
+		if log.Len() > 0 {
+			t.Errorf("the node has logged %s", &log)
+		}
+	})
+}
+
 // pipeClient returns a client with one connection to s.
 func pipeClient(t *testing.T, s *Server) *http.Client {
 	client, conn := net.Pipe()
@@ -90,14 +111,19 @@ func firstEvent(t *testing.T, client *http.Client) (data string) {
 	}
 }
 
-// firstMessage subscribes to c, and returns the response. The socket stays open unless that is an error.
-func firstMessage(t *testing.T, client *http.Client) string {
+func openSocket(t *testing.T, client *http.Client) *websocket.Conn {
 	ws, _, err := websocket.Dial(t.Context(), "ws://localhost/v1/live", &websocket.DialOptions{HTTPClient: client})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = ws.CloseNow() })
 	ws.SetReadLimit(-1)
+	return ws
+}
+
+// firstMessage subscribes to c, and returns the response. The socket stays open unless that is an error.
+func firstMessage(t *testing.T, client *http.Client) string {
+	ws := openSocket(t, client)
 	// The subscription follows a delivery, whose write deadline must not apply to later messages.
 	var message []byte
 	for _, request := range []string{`{}`, `{"subscribe":[{"id":1,"collection":"c"}]}`} {
@@ -105,6 +131,7 @@ func firstMessage(t *testing.T, client *http.Client) string {
 		if err := ws.Write(t.Context(), websocket.MessageText, []byte(request)); err != nil {
 			t.Fatal(err)
 		}
+		var err error
 		if _, message, err = ws.Read(t.Context()); err != nil {
 			return "the socket ends without a message: " + err.Error()
 		}

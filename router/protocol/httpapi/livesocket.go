@@ -80,7 +80,7 @@ func (s *liveSocket) receive(ctx context.Context) error {
 	for {
 		_, text, err := s.ws.Read(reading)
 		if err != nil {
-			return badRequest("the socket has ended: %v", err) // not a fault of the node, which it would log
+			return socketEnded(err)
 		}
 		m, err := decodeLiveMessage(text)
 		switch {
@@ -106,6 +106,11 @@ func (s *liveSocket) receive(ctx context.Context) error {
 			}
 		}
 	}
+}
+
+// socketEnded converts the error of a read or a write. It is not a fault of the node, which would be logged.
+func socketEnded(err error) error {
+	return badRequest("the socket has ended: %v", err)
 }
 
 // login authenticates with a token, or else with what the handshake had.
@@ -169,7 +174,7 @@ func (s *liveSocket) send(ctx context.Context, page *api.LivePage) error {
 	}
 	message, err := s.ws.Writer(context.Background(), websocket.MessageText)
 	if err != nil {
-		return err
+		return socketEnded(err)
 	}
 	// The deadline of the last piece must not apply to a later pong or error.
 	defer func() { _ = s.conn().SetWriteDeadline(time.Time{}) }()
@@ -188,7 +193,10 @@ func (s *liveSocket) send(ctx context.Context, page *api.LivePage) error {
 		}
 	}
 	out.printf("]}")
-	return out.end(message.Close)
+	if err := out.end(message.Close); err != nil {
+		return socketEnded(err)
+	}
+	return nil
 }
 
 // close tells the client why the socket ends, if it still listens. It takes at most a second.
