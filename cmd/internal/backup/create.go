@@ -61,6 +61,8 @@ type CreateOptions struct {
 	// retention of any collection, at most an hour. That retains no additional history, except the last
 	// changes of collections that are dropped meanwhile.
 	DefaultKeep bool
+	// AllowUnencrypted lets a backup without a Key follow an encrypted one. Otherwise that is ErrEncrypted.
+	AllowUnencrypted bool
 	// Progress counts documents and bytes; Say tells what somebody should know. Both
 	// may be nil.
 	Progress *Progress
@@ -142,6 +144,9 @@ func Create(ctx context.Context, src Source, s Store, o CreateOptions) (made *Co
 		last = all[len(all)-1]
 		if last.Cluster != cluster {
 			return nil, fmt.Errorf("%s has backups of cluster %s, and this is cluster %s (choose another destination)", s, last.Cluster, cluster)
+		}
+		if err := o.checkEncryption(s, last); err != nil {
+			return nil, err
 		}
 	}
 	c := &creating{CreateOptions: o, src: src, store: s}
@@ -403,6 +408,9 @@ func (c *creating) resume(ctx context.Context, cluster, recovery string, all []*
 		return false, &FileError{c.store.String(), unfinished, err}
 	}
 	m := &c.state.Copy
+	if err := c.checkEncryption(c.store, m); err != nil {
+		return false, err
+	}
 	why := ""
 	switch previous := m.Previous; {
 	case err != nil:

@@ -15,6 +15,19 @@ import (
 // manifest, with names and options of collections, is in its field "private", encrypted
 // with the copy's key.
 
+// ErrEncrypted means that a backup without a key would follow an encrypted one. Nothing was changed.
+var ErrEncrypted = errors.New("the last backup is encrypted, and this one has no key " +
+	"(give --key-file, or end the encryption with idb backup create --unencrypted)")
+
+// checkEncryption guards against a forgotten key. Such a backup would store the documents in plaintext, and release
+// the history that a point-in-time restore since the previous backup needs.
+func (o *CreateOptions) checkEncryption(s Store, previous *Copy) error {
+	if previous.Key == "" || o.Key != nil || o.AllowUnencrypted {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", s, ErrEncrypted)
+}
+
 // conceal encrypts a value for the key.
 func (k *Key) conceal(v any) ([]byte, error) {
 	text, err := json.Marshal(v)

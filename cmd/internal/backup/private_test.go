@@ -2,6 +2,7 @@ package backup
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -84,5 +85,43 @@ func TestNothingIsNamed(t *testing.T) {
 	}
 	if got, err := restoredAt(t, s, RestoreOptions{Key: other}); err != nil || len(got["layoffs"]) != 2 {
 		t.Errorf("restored with another key: %v, %v", got, err)
+	}
+}
+
+// A backup without a key is rejected before it changes anything in an encrypted destination.
+func TestForgottenKey(t *testing.T) {
+	w, s := newWorld(t), OpenDir(t.TempDir())
+	c := w.create("orders")
+	w.write(c, "a", 1)
+	w.write(c, "b", 1)
+	key, _ := NewKey()
+	rejected := func(when string) {
+		t.Helper()
+		before, _ := s.List(t.Context(), "")
+		_, err := Create(t.Context(), w, s, CreateOptions{})
+		after, _ := s.List(t.Context(), "")
+		if !errors.Is(err, ErrEncrypted) || !slices.Equal(before, after) {
+			t.Fatalf("%s: %v; the files were %v, and are %v", when, err, before, after)
+		}
+	}
+	w.fail = 5
+	if _, err := Create(t.Context(), w, s, CreateOptions{Key: key}); !errors.Is(err, errCut) {
+		t.Fatal(err)
+	}
+	w.fail = 0
+	rejected("interrupted")
+	if _, err := Create(t.Context(), w, s, CreateOptions{Key: key}); err != nil {
+		t.Fatal(err)
+	}
+	w.write(c, "b", 2)
+	rejected("finished")
+	if made, err := Create(t.Context(), w, s, CreateOptions{Key: key}); err != nil || made.All() {
+		t.Fatalf("the chain does not continue: %+v, %v", made, err)
+	}
+	if _, err := Create(t.Context(), w, s, CreateOptions{AllowUnencrypted: true}); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := restoredAt(t, s, RestoreOptions{}); err != nil || len(got["orders"]) != 2 {
+		t.Errorf("restored without a key: %v, %v", got, err)
 	}
 }

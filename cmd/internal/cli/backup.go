@@ -51,6 +51,9 @@ backup needs for that long, including the last changes of dropped collections.
 The default is the --keep of the previous backup, or else the shortest retention of
 any collection, at most 1h.
 
+If the last backup is encrypted, --key-file or --unencrypted is required. Changing or
+removing the key starts a full backup, and no point in between can be restored.
+
 An interrupted backup resumes if the same command is run within 15 minutes.
 
 Examples:
@@ -60,6 +63,7 @@ Examples:
   idb backup create /backup/shop --key-file key`,
 				Flags: clientFlags(
 					keyFileFlag(),
+					&cli.BoolFlag{Name: "unencrypted", Usage: "allow a backup without a key after an encrypted one"},
 					&cli.BoolFlag{Name: "full", Usage: "create a full backup, not an incremental one"},
 					&cli.DurationFlag{Name: "keep", Usage: "`DURATION`: keep changes for the next backup, up to 240h", DefaultText: "as before"},
 				),
@@ -163,6 +167,9 @@ func backupKeyOf(c *cli.Context) (*backup.Key, error) {
 	if path == "" {
 		return nil, nil
 	}
+	if c.Bool("unencrypted") {
+		return nil, exit.Usagef("%s: --key-file and --unencrypted exclude each other", c.Command.HelpName)
+	}
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, exit.Refusedf("--key-file %s cannot be read: %w", path, exit.Bare(err))
@@ -192,7 +199,7 @@ func backupError(err error) error {
 	case errors.As(err, new(*backup.OccupiedError)), errors.As(err, new(*backup.IndexConflictError)),
 		errors.Is(err, backup.ErrInUse), errors.Is(err, backup.ErrForeign):
 		return exit.With(exit.Conflict, err)
-	case errors.As(err, new(*backup.WrongKeyError)), errors.Is(err, backup.ErrNewer):
+	case errors.As(err, new(*backup.WrongKeyError)), errors.Is(err, backup.ErrEncrypted), errors.Is(err, backup.ErrNewer):
 		return exit.With(exit.Refused, err)
 	}
 	return err
@@ -220,7 +227,10 @@ func (a *app) backupCreate(c *cli.Context) error {
 		started, p := time.Now(), new(backup.Progress)
 		bar := a.copyProgress("backup", p)
 		defer bar.Close()
-		made, err := backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{Key: key, Full: c.Bool("full"), Keep: keep, DefaultKeep: !c.IsSet("keep"), Progress: p, Say: bar.Line})
+		made, err := backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{
+			Key: key, AllowUnencrypted: c.Bool("unencrypted"), Full: c.Bool("full"),
+			Keep: keep, DefaultKeep: !c.IsSet("keep"), Progress: p, Say: bar.Line,
+		})
 		bar.Close()
 		if err != nil {
 			return backupError(err)

@@ -25,7 +25,9 @@ an overdue or failed one as a problem.
 Every node must reach the same FOLDER: one on a network file system, or a bucket.
 For a bucket every node needs the variables that idb backup --help names. For
 encrypted backups every node needs the key: its setting backup-key-file names the
-file. The cluster stores only the public part of the key, and no credentials.
+file. The cluster stores only the public part of the key, and no credentials. To
+change an encrypted schedule, give --key-file again, or --unencrypted. A new schedule
+without a key makes no backups in a FOLDER whose last backup is encrypted.
 
 --full-every creates a full backup when the last one is older, so that earlier backups
 can expire. --expire is the retention: backups that are not needed to restore that
@@ -38,6 +40,7 @@ Examples:
   idb backup schedule --off`,
 		Flags: clientFlags(
 			keyFileFlag(),
+			&cli.BoolFlag{Name: "unencrypted", Usage: "remove the key from the schedule"},
 			&cli.DurationFlag{Name: "every", Usage: "`DURATION`: the interval between the starts of two backups", Value: time.Hour},
 			&cli.DurationFlag{Name: "full-every", Usage: "`DURATION`: the interval between full backups", DefaultText: "never"},
 			&cli.DurationFlag{Name: "expire", Usage: "`DURATION`: the retention of backups", DefaultText: "forever"},
@@ -54,7 +57,8 @@ func (a *app) backupScheduleAction(c *cli.Context) error {
 	switch {
 	case folder != "" && c.Bool("off"):
 		return exit.Usagef("idb backup schedule: --off takes no folder")
-	case !set && (c.IsSet("every") || c.IsSet("full-every") || c.IsSet("expire") || c.IsSet("key-file")):
+	case !set && (c.IsSet("every") || c.IsSet("full-every") || c.IsSet("expire") || c.IsSet("key-file")),
+		folder == "" && c.Bool("unencrypted"):
 		return exit.Usagef("idb backup schedule: FOLDER is missing (usage: idb backup schedule FOLDER --every 1h)")
 	case folder != "" && !strings.HasPrefix(folder, "s3://") && !filepath.IsAbs(folder):
 		return exit.Usagef("idb backup schedule: %s: give an absolute path, because the nodes have other working directories", folder)
@@ -74,6 +78,11 @@ func (a *app) backupScheduleAction(c *cli.Context) error {
 		s.EverySeconds, s.FullSeconds, s.KeepSeconds, s.Key = seconds("every"), seconds("full-every"), seconds("expire"), key.Public()
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
+		if folder != "" && s.Key == "" && !c.Bool("unencrypted") {
+			if err := rejectEncryptedSchedule(ctx, db); err != nil {
+				return err
+			}
+		}
 		var now client.CopiesInfo
 		if set {
 			info, err := db.ScheduleCopies(ctx, s)
@@ -99,4 +108,16 @@ func (a *app) backupScheduleAction(c *cli.Context) error {
 		_, err := fmt.Fprintln(a.out, view)
 		return err
 	})
+}
+
+// rejectEncryptedSchedule fails if the current schedule has a key, which a forgotten --key-file would remove.
+func rejectEncryptedSchedule(ctx context.Context, db *client.DB) error {
+	topology, err := db.Topology(ctx)
+	if err != nil {
+		return err
+	}
+	if topology.Copies.Schedule.Key == "" {
+		return nil
+	}
+	return exit.Refusedf("the scheduled backups are encrypted (give --key-file again, or remove the key with --unencrypted)")
 }

@@ -143,7 +143,9 @@ func (n *Node) copyOnce(ctx context.Context, run *jobs.Run, w api.CopySchedule) 
 	progress := new(backup.Progress)
 	return backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{
 		Key: key, Full: full, Keep: min(2*every+time.Hour, copyKeep),
-		Progress: progress,
+		// A schedule that has already used this destination lost its key by a deliberate change.
+		AllowUnencrypted: n.places.View().Copies.LastAt != 0,
+		Progress:         progress,
 		Yield: func(ctx context.Context) {
 			run.Progress(uint64(progress.Records.Load()), 0)
 			run.Yield(ctx)

@@ -87,6 +87,57 @@ func TestScheduledCopies(t *testing.T) {
 	}
 }
 
+// A new schedule without a key adds nothing to an encrypted destination. A running schedule can lose its key.
+func TestScheduleOfEncryptedDestination(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	secret := filepath.Join(dir, "key")
+	key, _ := backup.NewKey()
+	if err := os.WriteFile(secret, []byte(key.String()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	d, err := StartDev(t.Context(), DevConfig{Dir: dir, Nodes: 1, Node: Config{BackupKeyFile: secret}}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stopDev(t, d)
+	db := dial(t, d)
+	folder := filepath.Join(dir, "backups")
+	store := backup.OpenDir(folder)
+	if _, err := backup.Create(t.Context(), backup.Cluster{DB: db}, store, backup.CreateOptions{Key: key}); err != nil {
+		t.Fatal(err)
+	}
+	schedule := func(public string) {
+		t.Helper()
+		if _, err := db.ScheduleCopies(t.Context(), client.CopySchedule{Destination: folder, EverySeconds: 1, Key: public}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	await := func(what string, ok func(api.CopiesInfo) bool) api.CopiesInfo {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		v, err := d.Nodes()[0].places.WaitFor(ctx, func(v *placement.View) bool { return ok(v.Copies) })
+		if err != nil {
+			t.Fatalf("%s: %+v, %v", what, v.Copies, err)
+		}
+		return v.Copies
+	}
+
+	schedule("")
+	first := await("the first attempt", func(c api.CopiesInfo) bool { return c.FailedAt != 0 || c.LastAt != 0 })
+	if first.LastAt != 0 || !strings.Contains(first.Failure, backup.ErrEncrypted.Error()) {
+		t.Fatalf("a new schedule without a key: %+v", first)
+	}
+	schedule(key.Public())
+	await("an encrypted backup", func(c api.CopiesInfo) bool { return c.LastAt != 0 })
+	schedule("")
+	await("an unencrypted backup", func(api.CopiesInfo) bool {
+		all, err := backup.List(t.Context(), store, nil)
+		return err == nil && all[len(all)-1].Key == ""
+	})
+}
+
 // locked is a destination from which no finished copy can be removed.
 type locked struct{ backup.Store }
 
