@@ -167,9 +167,6 @@ func backupKeyOf(c *cli.Context) (*backup.Key, error) {
 	if path == "" {
 		return nil, nil
 	}
-	if c.Bool("unencrypted") {
-		return nil, exit.Usagef("%s: --key-file and --unencrypted exclude each other", c.Command.HelpName)
-	}
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, exit.Refusedf("--key-file %s cannot be read: %w", path, exit.Bare(err))
@@ -180,6 +177,17 @@ func backupKeyOf(c *cli.Context) (*backup.Key, error) {
 		return nil, exit.Refusedf("--key-file %s: %w", path, err)
 	}
 	return key, nil
+}
+
+// encryptionKeyOf is backupKeyOf for the commands that write backups, where a lost key would mean plaintext.
+func encryptionKeyOf(c *cli.Context) (*backup.Key, error) {
+	switch {
+	case c.IsSet("key-file") && c.Bool("unencrypted"):
+		return nil, exit.Usagef("%s: --key-file and --unencrypted exclude each other", c.Command.HelpName)
+	case c.IsSet("key-file") && c.String("key-file") == "":
+		return nil, exit.Usagef("%s: --key-file is empty (name a file, or omit the flag)", c.Command.HelpName)
+	}
+	return backupKeyOf(c)
 }
 
 // copies is the destination that a command names.
@@ -211,7 +219,7 @@ func (a *app) copyProgress(label string, p *backup.Progress) *display.Progress {
 }
 
 func (a *app) backupCreate(c *cli.Context) error {
-	key, err := backupKeyOf(c)
+	key, err := encryptionKeyOf(c)
 	if err != nil {
 		return err
 	}

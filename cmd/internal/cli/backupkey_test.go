@@ -48,3 +48,16 @@ func TestBackupsStayEncrypted(t *testing.T) {
 		}
 	}
 }
+
+// A script's unset variable does not turn the encryption off.
+func TestEmptyKeyFile(t *testing.T) {
+	t.Parallel()
+	_, addr := devCluster(t)
+	for _, command := range []string{"create", "schedule"} {
+		args := []string{"backup", command, t.TempDir(), "--key-file", ""}
+		code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr}, args...)
+		if code != exit.Usage || !strings.Contains(errOut, "--key-file is empty") {
+			t.Errorf("idb backup %s: exit code %d\n%s", command, code, errOut)
+		}
+	}
+}

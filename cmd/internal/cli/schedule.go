@@ -70,7 +70,7 @@ func (a *app) backupScheduleAction(c *cli.Context) error {
 	}
 	s := client.CopySchedule{Destination: folder}
 	if folder != "" {
-		key, err := backupKeyOf(c)
+		key, err := encryptionKeyOf(c)
 		if err != nil {
 			return err
 		}

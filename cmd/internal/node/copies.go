@@ -141,7 +141,7 @@ func (n *Node) copyOnce(ctx context.Context, run *jobs.Run, w api.CopySchedule) 
 		return nil, err
 	}
 	progress := new(backup.Progress)
-	return backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{
+	made, err := backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{
 		Key: key, Full: full, Keep: min(2*every+time.Hour, copyKeep),
 		// A schedule that has already used this destination lost its key by a deliberate change.
 		AllowUnencrypted: n.places.View().Copies.LastAt != 0,
@@ -152,6 +152,11 @@ func (n *Node) copyOnce(ctx context.Context, run *jobs.Run, w api.CopySchedule) 
 		},
 		Say: func(format string, args ...any) { n.log.Info("backup: " + fmt.Sprintf(format, args...)) },
 	})
+	if errors.Is(err, backup.ErrEncrypted) {
+		return nil, fmt.Errorf("the last backup is encrypted, and the schedule has no key "+
+			"(set it again with idb backup schedule %s --key-file KEY, or choose another destination)", w.Destination)
+	}
+	return made, err
 }
 
 // copyKey is this node's key, which has to be the one that the schedule wants.

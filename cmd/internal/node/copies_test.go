@@ -126,7 +126,7 @@ func TestScheduleOfEncryptedDestination(t *testing.T) {
 
 	schedule("")
 	first := await("the first attempt", func(c api.CopiesInfo) bool { return c.FailedAt != 0 || c.LastAt != 0 })
-	if first.LastAt != 0 || !strings.Contains(first.Failure, backup.ErrEncrypted.Error()) {
+	if first.LastAt != 0 || !strings.Contains(first.Failure, "idb backup schedule "+folder+" --key-file") {
 		t.Fatalf("a new schedule without a key: %+v", first)
 	}
 	schedule(key.Public())
