@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -45,6 +46,7 @@ func TestGrowthUnderVerify(t *testing.T) {
 			require(t, c.AwaitJoining(ctx, n))
 		}
 		var grown atomic.Bool
+		var network partitionTimes
 		g, ctx := errgroup.WithContext(ctx)
 		g.Go(func() error {
 			for last := false; !last; last = grown.Load() {
@@ -61,7 +63,10 @@ func TestGrowthUnderVerify(t *testing.T) {
 			for last := false; !last; last = grown.Load() {
 				pause(ctx, 10*time.Second)
 				f := Partitions[rng.IntN(len(Partitions))]
-				if _, err := f.Do(ctx, c, rng, nil); err != nil {
+				network.cut()
+				_, err := f.Do(ctx, c, rng, nil)
+				network.mend()
+				if err != nil {
 					return fmt.Errorf("%s: %w", f.Name, err)
 				}
 				t.Log("partition:", f.Name)
@@ -71,7 +76,7 @@ func TestGrowthUnderVerify(t *testing.T) {
 		g.Go(func() error {
 			defer grown.Store(true)
 			began := time.Now()
-			err := spreadOverAll(ctx, c)
+			err := spreadOverAll(ctx, t, c, &network)
 			t.Logf("%d to %d nodes and shard groups: %.0f s", before, len(c.Nodes), time.Since(began).Seconds())
 			return err
 		})
@@ -86,12 +91,34 @@ func TestGrowthUnderVerify(t *testing.T) {
 	require(t, CompareReplicas(ctx, db))
 }
 
-// spreadOverAll adds the waiting nodes, and a shard group for each.
-func spreadOverAll(ctx context.Context, c *Cluster) error {
+// reconnectTime is how long nodes may take to reach each other after a partition.
+const reconnectTime = 5 * time.Second
+
+// partitionTimes records until when nodes may be unable to reach each other.
+type partitionTimes struct{ until atomic.Int64 }
+
+func (p *partitionTimes) cut()  { p.until.Store(math.MaxInt64) }
+func (p *partitionTimes) mend() { p.until.Store(time.Now().Add(reconnectTime).UnixNano()) }
+
+// anySince reports whether a partition was in effect at or after the given time.
+func (p *partitionTimes) anySince(t time.Time) bool { return p.until.Load() >= t.UnixNano() }
+
+// spreadOverAll adds the waiting nodes, and a shard group for each. A node rejects a new group whose majority it
+// cannot reach, so the request is repeated if a partition explains the rejection.
+func spreadOverAll(ctx context.Context, t *testing.T, c *Cluster, network *partitionTimes) error {
 	_, err := c.Command(ctx, "cluster", "add", "--timeout", "1m", "--wait", "10m")
 	if err != nil {
 		return err
 	}
-	_, err = c.Command(ctx, "cluster", "groups", "--set", fmt.Sprint(len(c.Nodes)), "--timeout", "1m", "--wait", "10m")
-	return err
+	for ctx.Err() == nil {
+		began := time.Now()
+		_, err = c.Command(ctx, "cluster", "groups", "--set", fmt.Sprint(len(c.Nodes)), "--timeout", "1m", "--wait", "10m")
+		noMajority := err != nil && strings.Contains(err.Error(), "does not answer: no majority")
+		if !noMajority || !network.anySince(began) {
+			return err
+		}
+		t.Log("rejected during a partition:", err)
+		pause(ctx, 200*time.Millisecond)
+	}
+	return errors.Join(err, ctx.Err())
 }
