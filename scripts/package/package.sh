@@ -150,6 +150,7 @@ build_npm "${platforms[@]}"
 build_image
 chmod a+r client/typescript/{package.json,README.md} # npm packs their modes, which depend on the clone's umask
 bash scripts/sdks.sh package
+install -m 0644 scripts/monitoring/{alerts.yaml,grafana.json} dist
 
 (cd dist && LC_ALL=C && sha256sum -- * >"$stage/SHA256SUMS")
 mv "$stage/SHA256SUMS" dist

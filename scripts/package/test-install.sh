@@ -162,6 +162,9 @@ check_unit() {
 
 (cd dist && sha256sum --check --quiet SHA256SUMS)
 [ "$(find dist -type f | wc -l)" = $(($(wc -l <dist/SHA256SUMS) + 1)) ] || fail "SHA256SUMS lacks a file"
+for file in scripts/monitoring/*; do
+    cmp "$file" "$dist/${file##*/}"
+done
 
 declare -A machine=([amd64]=x86_64 [arm64]=aarch64)
 for package in amd64/{archive,deb,rpm,image,wheel,npm,npm-launcher} arm64/{archive,deb,rpm,image,wheel,npm}; do
