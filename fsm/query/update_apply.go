@@ -122,6 +122,13 @@ func (w *updater) value(list []*change, at int, old doc.Raw, inArray bool) (bool
 		}
 		return w.leaf(c, old, inArray)
 	}
+	// Either all paths continue with $[] or $[name], or none does. The parser cannot check paths that meet only
+	// through placeholders.
+	for _, other := range list[1:] {
+		if other.parts[at].each() != c.parts[at].each() {
+			return false, conflict(other, c)
+		}
+	}
 	if c.parts[at].each() {
 		return true, w.elements(list, at, old)
 	}

@@ -37,6 +37,7 @@ func naiveUpdate(update, filters doc.Ordered, before doc.Ordered, position int, 
 		of   string // the field of the update that goes through it
 	}
 	var through []element
+	byOperator := map[string]bool{} // whether the paths continue below a value with $[] or $[name]
 	for _, op := range update {
 		for _, f := range op.Value.(doc.Ordered) {
 			names := strings.Split(f.Name, ".")
@@ -65,14 +66,18 @@ func naiveUpdate(update, filters doc.Ordered, before doc.Ordered, position int, 
 				todo = append(todo, naiveChange{path, op.Name, f.Value, f.Name})
 			}
 			for i, name := range names {
-				if strings.HasPrefix(name, "$[") {
-					elements, err := naiveExpand(before, nil, names[:i+1], filters)
-					if err != nil {
-						return nil, err
+				each := strings.HasPrefix(name, "$[")
+				parents, err := naiveExpand(before, nil, names[:i], filters)
+				if err != nil {
+					return nil, err
+				}
+				for _, path := range parents {
+					parent := strings.Join(path, ".")
+					if other, ok := byOperator[parent]; ok && other != each {
+						return nil, errNaive
 					}
-					for _, path := range elements {
-						through = append(through, element{path, f.Name})
-					}
+					byOperator[parent] = each
+					through = append(through, element{path, f.Name})
 				}
 			}
 		}
@@ -85,7 +90,7 @@ func naiveUpdate(update, filters doc.Ordered, before doc.Ordered, position int, 
 			}
 		}
 	}
-	// An element that one field goes through is not another one's to change, even if the first finds
+	// A value that one field goes through is not another one's to change, even if the first finds
 	// nothing in it.
 	for _, c := range todo {
 		for _, x := range through {
