@@ -23,7 +23,9 @@ import (
 func TestNamespaces(t *testing.T) {
 	if !Isolated() {
 		var out bytes.Buffer
-		code, err := Isolate(within(t, time.Minute), []string{"-test.run=^TestNamespaces$", "-test.v", "-test.short"}, nil, &out, &out)
+		// Without -idb, the inner process would build the program again.
+		args := []string{"-test.run=^TestNamespaces$", "-test.v", "-test.short", "-idb", *command}
+		code, err := Isolate(within(t, time.Minute), args, nil, &out, &out)
 		if err != nil {
 			t.Skipf("needs network namespaces (make test-all PARTS=chaos): %v", err)
 		}
