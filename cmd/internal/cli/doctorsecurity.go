@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/cmd/internal/health"
 	"github.com/impossibledb/idb/cmd/internal/oversight"
 	"github.com/impossibledb/idb/cmd/internal/sensitive"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -110,7 +111,7 @@ func (k *checkup) checkEncryption(ctx context.Context, db *client.DB, schedule *
 	if schedule.Destination != "" && schedule.Key == "" {
 		k.add(rulePlainBackup, finding{
 			"the scheduled backups in " + schedule.Destination + " are not encrypted",
-			"idb backup key FILE, set backup-key-file on every node, then idb backup schedule FOLDER --key-file FILE",
+			"idb backup key FILE, set backup-key-file on every node, then " + health.ScheduleCommand(*schedule) + " --key-file FILE",
 		})
 	}
 	nodes, err := db.EncryptionStatus(ctx)

@@ -27,7 +27,8 @@ For a bucket every node needs the variables that idb backup --help names. For
 encrypted backups every node needs the key: its setting backup-key-file names the
 file. The cluster stores only the public part of the key, and no credentials. To
 change an encrypted schedule, give --key-file again, or --unencrypted. A new schedule
-without a key makes no backups in a FOLDER whose last backup is encrypted.
+without a key makes no backups in a FOLDER whose last backup is encrypted, until
+idb backup create FOLDER --unencrypted has run. Omitted flags get their defaults.
 
 --full-every creates a full backup when the last one is older, so that earlier backups
 can expire. --expire is the retention: backups that are not needed to restore that
@@ -97,6 +98,9 @@ func (a *app) backupScheduleAction(c *cli.Context) error {
 			}
 			now = t.Copies
 		}
+		if c.Bool("unencrypted") && now.LastAt == 0 {
+			a.say("if the last backup in %[1]s is encrypted, the schedule fails until you run idb backup create %[1]s --unencrypted", folder)
+		}
 		view := viewOfCopies(now, time.Now())
 		if c.String("output") == "json" {
 			return a.printJSON(view)
@@ -106,8 +110,21 @@ func (a *app) backupScheduleAction(c *cli.Context) error {
 			return err
 		}
 		_, err := fmt.Fprintln(a.out, view)
+		a.sayScheduleState(view)
 		return err
 	})
+}
+
+// sayScheduleState reports a schedule's encryption, and the failure of its last attempt.
+func (a *app) sayScheduleState(v *copiesView) {
+	if v.Key == "" {
+		a.say("the scheduled backups are not encrypted")
+	} else {
+		a.say("the scheduled backups are encrypted for %s", v.Key)
+	}
+	if v.FailedAt != nil {
+		a.say("the backup at %s failed on %s: %s", v.FailedAt.Format(time.RFC3339), v.Node, v.Failure)
+	}
 }
 
 // rejectEncryptedSchedule fails if the current schedule has a key, which a forgotten --key-file would remove.

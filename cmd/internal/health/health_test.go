@@ -78,6 +78,10 @@ func TestProblems(t *testing.T) {
 		"encrypted copies": {func(s *api.ClusterStatus) {
 			s.Topology.Copies.Schedule.Key, s.Topology.Copies.FailedAt, s.Topology.Copies.Failure, s.Topology.Copies.Node = "public", 60_000, "node n2 has no key", "n2"
 		}, `1 the backup at 1970-01-01T00:01:00Z failed on n2: node n2 has no key (idb backup create /copies --key-file KEY)`},
+		"a schedule without the destination's key": {func(s *api.ClusterStatus) {
+			s.Topology.Copies.Schedule = api.CopySchedule{Destination: "/copies", EverySeconds: 900, FullSeconds: 168 * 3600, KeepSeconds: 720 * 3600}
+			s.Topology.Copies.FailedAt, s.Topology.Copies.Failure, s.Topology.Copies.Node = 60_000, ScheduleLacksKey+"; more", "n2"
+		}, `1 the backup at 1970-01-01T00:01:00Z failed on n2: the last backup is encrypted, and the schedule has no key; more (idb backup schedule /copies --every 15m0s --full-every 168h0m0s --expire 720h0m0s --key-file KEY)`},
 		"a node is drained, and no other could take its replicas": {func(s *api.ClusterStatus) {
 			s.Topology.Drained, s.Topology.Groups[0].Replicas = []string{"n3"}, []string{"n1", "n2"}
 		}, `2 groups have 2 replicas while n3 is drained: no other node could take the replicas of n3; one more node failure will make documents unavailable (idb cluster add n3)`},

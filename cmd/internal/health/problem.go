@@ -259,27 +259,46 @@ func (c *Cluster) drainProblems(t *api.Topology) {
 		"no other node could take the replicas of "+names(idle)+"; one more node failure will make documents unavailable", "idb cluster add "+strings.Join(idle, " "))
 }
 
+// ScheduleLacksKey begins the failure of a scheduled backup that would have ended the encryption of its destination.
+const ScheduleLacksKey = "the last backup is encrypted, and the schedule has no key"
+
 func (c *Cluster) copyProblems(info *api.CopiesInfo) {
 	to := info.Schedule.Destination
 	if to == "" {
 		c.found(Advice, "no backups are scheduled", "replication protects against node failures, but not against accidental deletion", "idb backup schedule FOLDER --every 1h")
 		return
 	}
-	create := "idb backup create " + to
-	if info.Schedule.Key != "" { // or everybody could read the copy
-		create += " --key-file KEY"
+	remedy := "idb backup create " + to
+	switch {
+	case info.Schedule.Key != "": // or everybody could read the copy
+		remedy += " --key-file KEY"
+	case strings.HasPrefix(info.Failure, ScheduleLacksKey):
+		remedy = ScheduleCommand(info.Schedule) + " --key-file KEY"
 	}
 	at := func(millis uint64) string { return time.UnixMilli(int64(millis)).UTC().Format(time.RFC3339) }
 	if info.FailedAt != 0 {
-		c.found(Warning, fmt.Sprintf("the backup at %s failed on %s", at(info.FailedAt), info.Node), info.Failure, create)
+		c.found(Warning, fmt.Sprintf("the backup at %s failed on %s", at(info.FailedAt), info.Node), info.Failure, remedy)
 	}
 	if info.Late(c.Now) {
 		why := "no backup has completed yet"
 		if info.LastAt != 0 {
 			why = "the last successful backup was at " + at(info.LastAt)
 		}
-		c.found(Warning, "the backup to "+to+" is overdue", why, create)
+		c.found(Warning, "the backup to "+to+" is overdue", why, remedy)
 	}
+}
+
+// ScheduleCommand returns the command that sets a schedule again. An omitted flag would reset its option.
+func ScheduleCommand(s api.CopySchedule) string {
+	duration := func(seconds uint64) time.Duration { return time.Duration(seconds) * time.Second }
+	command := fmt.Sprintf("idb backup schedule %s --every %v", s.Destination, duration(s.EverySeconds))
+	if s.FullSeconds != 0 {
+		command += fmt.Sprintf(" --full-every %v", duration(s.FullSeconds))
+	}
+	if s.KeepSeconds != 0 {
+		command += fmt.Sprintf(" --expire %v", duration(s.KeepSeconds))
+	}
+	return command
 }
 
 // names joins names to "g1", "g1 and g2", or "g1, g2, g3 and 5 others".

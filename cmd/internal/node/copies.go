@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/backup"
+	"github.com/impossibledb/idb/cmd/internal/health"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/jobs"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -153,8 +154,8 @@ func (n *Node) copyOnce(ctx context.Context, run *jobs.Run, w api.CopySchedule) 
 		Say: func(format string, args ...any) { n.log.Info("backup: " + fmt.Sprintf(format, args...)) },
 	})
 	if errors.Is(err, backup.ErrEncrypted) {
-		return nil, fmt.Errorf("the last backup is encrypted, and the schedule has no key "+
-			"(set it again with idb backup schedule %s --key-file KEY, or choose another destination)", w.Destination)
+		return nil, fmt.Errorf("%s; give it the key, or end the encryption with idb backup create %s --unencrypted",
+			health.ScheduleLacksKey, w.Destination)
 	}
 	return made, err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/backup"
+	"github.com/impossibledb/idb/cmd/internal/health"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -126,7 +127,8 @@ func TestScheduleOfEncryptedDestination(t *testing.T) {
 
 	schedule("")
 	first := await("the first attempt", func(c api.CopiesInfo) bool { return c.FailedAt != 0 || c.LastAt != 0 })
-	if first.LastAt != 0 || !strings.Contains(first.Failure, "idb backup schedule "+folder+" --key-file") {
+	advised := strings.HasPrefix(first.Failure, health.ScheduleLacksKey) && strings.HasSuffix(first.Failure, "create "+folder+" --unencrypted")
+	if first.LastAt != 0 || !advised {
 		t.Fatalf("a new schedule without a key: %+v", first)
 	}
 	schedule(key.Public())
