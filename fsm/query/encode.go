@@ -35,6 +35,8 @@ const (
 	flagArrays  = 1 << 6 // an update's array filters
 	flagToken   = 1 << 7 // see Functions
 
+	flagsOfOptions = flagForeign | flagNow | flagLet | flagCollate | flagToken
+
 	kindFilter     = 'f'
 	kindSort       = 's'
 	kindProjection = 'p'
@@ -43,14 +45,14 @@ const (
 	kindGrouping   = 'g'
 )
 
-func appendQuery(dst []byte, kind, flags byte, raw doc.Raw, opts *Options) []byte {
-	now := int64(0)
+// optionFlags returns the flags of the options that are sent with a query.
+func optionFlags(opts *Options, token doc.Raw) byte {
+	flags := byte(0)
 	if opts.Foreign {
 		flags |= flagForeign
 	}
 	if !opts.Now.IsZero() {
 		flags |= flagNow
-		now = opts.Now.UnixMilli()
 	}
 	if opts.Let != nil {
 		flags |= flagLet
@@ -58,9 +60,18 @@ func appendQuery(dst []byte, kind, flags byte, raw doc.Raw, opts *Options) []byt
 	if opts.Collation != nil {
 		flags |= flagCollate
 	}
-	token := opts.token(raw)
 	if token != nil {
 		flags |= flagToken
+	}
+	return flags
+}
+
+func appendQuery(dst []byte, kind, flags byte, raw doc.Raw, opts *Options) []byte {
+	token := opts.token(raw)
+	flags |= optionFlags(opts, token)
+	now := int64(0)
+	if flags&flagNow != 0 {
+		now = opts.Now.UnixMilli()
 	}
 	dst = binary.BigEndian.AppendUint64(append(dst, encodingVersion, kind, flags), uint64(now))
 	return append(append(append(append(dst, raw...), opts.Let...), opts.Collation...), token...)
@@ -91,7 +102,7 @@ func readQuery(b []byte, kind byte) (raw, arrays doc.Raw, flags byte, opts Optio
 		return damaged(fmt.Sprintf("it is of kind %q, not %q", b[1], kind))
 	}
 	flags = b[2]
-	known := byte(flagForeign | flagNow | flagLet | flagCollate | flagToken)
+	known := byte(flagsOfOptions)
 	if kind == kindProjection {
 		known |= flagStage | flagSet
 	}
@@ -123,6 +134,9 @@ func readQuery(b []byte, kind byte) (raw, arrays doc.Raw, flags byte, opts Optio
 	arrays = take(flags&flagArrays != 0)
 	if len(b) > 0 {
 		return damaged("something follows it")
+	}
+	if flags&flagsOfOptions != optionFlags(&opts, opts.token(raw)) {
+		return damaged("it has an option that it cannot use")
 	}
 	for _, v := range []doc.Raw{raw, opts.Let, opts.Collation, token, arrays} {
 		if v == nil {

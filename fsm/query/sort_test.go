@@ -128,6 +128,20 @@ func TestEncoding(t *testing.T) {
 	}
 }
 
+// An option that Append would have omitted is rejected.
+func TestEncodingRejectsUnusedOptions(t *testing.T) {
+	raw := parse(t, `{"a":1}`)
+	for _, kind := range []byte{kindFilter, kindSort, kindProjection, kindValues, kindUpdate, kindGrouping} {
+		token := append(appendQuery(nil, kind, flagToken, raw, &Options{}), parse(t, `{"user":"u1"}`)...)
+		zeroTime := appendQuery(nil, kind, 0, raw, &Options{Now: time.Time{}.Add(time.Nanosecond)})
+		for _, encoded := range [][]byte{token, zeroTime} {
+			if _, _, _, _, err := readQuery(encoded, kind); !errors.Is(err, ErrDamaged) {
+				t.Errorf("%x: %v, want ErrDamaged", encoded, err)
+			}
+		}
+	}
+}
+
 // No bytes make a reader panic, and what is read can be run.
 func FuzzReadFilter(f *testing.F) {
 	for _, tc := range matches {
