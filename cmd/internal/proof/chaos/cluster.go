@@ -210,7 +210,7 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 // Heal ends every fault: the network is whole, disks have space, clocks are
 // right, paused nodes go on, dead ones start, all are ready.
 func (c *Cluster) Heal(ctx context.Context) error {
-	if err := c.site.Mend(); err != nil {
+	if err := c.site.Heal(); err != nil {
 		return err
 	}
 	for _, n := range c.Nodes {

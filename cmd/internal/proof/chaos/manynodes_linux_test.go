@@ -65,7 +65,7 @@ func TestGrowthUnderVerify(t *testing.T) {
 				f := Partitions[rng.IntN(len(Partitions))]
 				network.cut()
 				_, err := f.Do(ctx, c, rng, nil)
-				network.mend()
+				network.heal()
 				if err != nil {
 					return fmt.Errorf("%s: %w", f.Name, err)
 				}
@@ -98,7 +98,7 @@ const reconnectTime = 5 * time.Second
 type partitionTimes struct{ until atomic.Int64 }
 
 func (p *partitionTimes) cut()  { p.until.Store(math.MaxInt64) }
-func (p *partitionTimes) mend() { p.until.Store(time.Now().Add(reconnectTime).UnixNano()) }
+func (p *partitionTimes) heal() { p.until.Store(time.Now().Add(reconnectTime).UnixNano()) }
 
 // anySince reports whether a partition was in effect at or after the given time.
 func (p *partitionTimes) anySince(t time.Time) bool { return p.until.Load() >= t.UnixNano() }

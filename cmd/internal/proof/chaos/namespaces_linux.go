@@ -268,7 +268,7 @@ func (n *namespaces) Cut(from, to int) error {
 	return nil
 }
 
-func (n *namespaces) Mend() error {
+func (n *namespaces) Heal() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for len(n.cuts) > 0 {

@@ -89,10 +89,10 @@ func TestNamespaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	look("three cut", [2]int{0, 1}, [2]int{1, 0}, [2]int{2, 1})
-	if err := site.Mend(); err != nil {
+	if err := site.Heal(); err != nil {
 		t.Fatal(err)
 	}
-	look("mended")
+	look("healed")
 	dir := t.TempDir()
 	small, err := site.SmallDisk(0, filepath.Join(dir, "disk"), 1<<20)
 	if err != nil || !small {

@@ -12,7 +12,7 @@ import (
 // where cut says so.
 func cut(ctx context.Context, c *Cluster, rng *rand.Rand, cuts func(from, to int) bool) (err error) {
 	// Also when ctx has ended: what is cut stays cut otherwise.
-	defer func() { err = errors.Join(err, c.site.Mend()) }()
+	defer func() { err = errors.Join(err, c.site.Heal()) }()
 	for from := range c.Nodes {
 		for to := range c.Nodes {
 			if from != to && cuts(from, to) {
@@ -26,8 +26,8 @@ func cut(ctx context.Context, c *Cluster, rng *rand.Rand, cuts func(from, to int
 	return nil
 }
 
-// mended waits until the cluster is whole.
-func mended(ctx context.Context, c *Cluster, err error) error {
+// awaitRecovery waits until the cluster is whole.
+func awaitRecovery(ctx context.Context, c *Cluster, err error) error {
 	if err == nil {
 		err = c.WaitReady(ctx)
 	}
@@ -38,28 +38,28 @@ func mended(ctx context.Context, c *Cluster, err error) error {
 var CutOff = Fault{"cut one off", Partition, func(ctx context.Context, c *Cluster, rng *rand.Rand, _ Progress) (string, error) {
 	alone := rng.IntN(len(c.Nodes))
 	err := cut(ctx, c, rng, func(from, to int) bool { return from == alone || to == alone })
-	return c.Nodes[alone].ID, mended(ctx, c, err)
+	return c.Nodes[alone].ID, awaitRecovery(ctx, c, err)
 }}
 
 // Deaf keeps one node from hearing others; they hear it.
 var Deaf = Fault{"one hears nobody", Partition, func(ctx context.Context, c *Cluster, rng *rand.Rand, _ Progress) (string, error) {
 	deaf := rng.IntN(len(c.Nodes))
 	err := cut(ctx, c, rng, func(_, to int) bool { return to == deaf })
-	return c.Nodes[deaf].ID, mended(ctx, c, err)
+	return c.Nodes[deaf].ID, awaitRecovery(ctx, c, err)
 }}
 
 // Mute keeps others from hearing one node; it hears them.
 var Mute = Fault{"nobody hears one", Partition, func(ctx context.Context, c *Cluster, rng *rand.Rand, _ Progress) (string, error) {
 	mute := rng.IntN(len(c.Nodes))
 	err := cut(ctx, c, rng, func(from, _ int) bool { return from == mute })
-	return c.Nodes[mute].ID, mended(ctx, c, err)
+	return c.Nodes[mute].ID, awaitRecovery(ctx, c, err)
 }}
 
 // Halves cuts the cluster in two.
 var Halves = Fault{"two halves", Partition, func(ctx context.Context, c *Cluster, rng *rand.Rand, _ Progress) (string, error) {
 	side, text := sides(c, rng)
 	err := cut(ctx, c, rng, func(from, to int) bool { return side[from] != side[to] })
-	return text, mended(ctx, c, err)
+	return text, awaitRecovery(ctx, c, err)
 }}
 
 // Bridge cuts the cluster in two but for one node, which sees both sides.
@@ -67,7 +67,7 @@ var Bridge = Fault{"a bridge", Partition, func(ctx context.Context, c *Cluster, 
 	side, _ := sides(c, rng)
 	over := rng.IntN(len(c.Nodes))
 	err := cut(ctx, c, rng, func(from, to int) bool { return from != over && to != over && side[from] != side[to] })
-	return c.Nodes[over].ID, mended(ctx, c, err)
+	return c.Nodes[over].ID, awaitRecovery(ctx, c, err)
 }}
 
 // LeaderOff takes a node that leads a group from all others.
@@ -77,22 +77,22 @@ var LeaderOff = Fault{"cut a leader off", Partition, func(ctx context.Context, c
 		return "", c.WaitReady(ctx)
 	}
 	err := cut(ctx, c, rng, func(from, to int) bool { return from == alone || to == alone })
-	return c.Nodes[alone].ID, mended(ctx, c, err)
+	return c.Nodes[alone].ID, awaitRecovery(ctx, c, err)
 }}
 
-// Flap cuts one node off and mends it again, several times.
+// Flap cuts one node off and reconnects it, several times.
 var Flap = Fault{"flapping", Partition, func(ctx context.Context, c *Cluster, rng *rand.Rand, _ Progress) (string, error) {
 	n := rng.IntN(len(c.Nodes))
 	for range 4 {
 		for other := range c.Nodes {
 			if other != n {
 				if err := errors.Join(c.site.Cut(n, other), c.site.Cut(other, n)); err != nil {
-					return c.Nodes[n].ID, errors.Join(err, c.site.Mend())
+					return c.Nodes[n].ID, errors.Join(err, c.site.Heal())
 				}
 			}
 		}
 		pause(ctx, time.Duration(100+rng.IntN(700))*time.Millisecond)
-		if err := c.site.Mend(); err != nil {
+		if err := c.site.Heal(); err != nil {
 			return c.Nodes[n].ID, err
 		}
 		pause(ctx, time.Duration(50+rng.IntN(300))*time.Millisecond)

@@ -15,10 +15,10 @@ type Site interface {
 	Command(i int, path string, args ...string) *exec.Cmd
 	// Network says whether Cut can do anything, and what the network is.
 	Network() (cuts bool, text string)
-	// Cut drops what node from sends to node to, and nothing else, until Mend.
+	// Cut drops what node from sends to node to, and nothing else, until Heal.
 	Cut(from, to int) error
-	// Mend ends all cuts.
-	Mend() error
+	// Heal ends all cuts.
+	Heal() error
 	// SmallDisk gives node i a file system of so many bytes at dir, if it can.
 	SmallDisk(i int, dir string, bytes int64) (bool, error)
 	// Close removes what the site has made.
@@ -52,7 +52,7 @@ func (loopback) Cut(from, to int) error {
 	return fmt.Errorf("on plain loopback node %d cannot be cut off from node %d", from, to)
 }
 
-func (loopback) Mend() error { return nil }
+func (loopback) Heal() error { return nil }
 
 func (loopback) SmallDisk(int, string, int64) (bool, error) { return false, nil }
 
