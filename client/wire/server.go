@@ -38,7 +38,7 @@ type ServerOptions struct {
 	// response. If it is nil, this is not a peer port, and peer requests are rejected.
 	PeerHello func(*ConnInfo, []byte) ([]byte, *api.Error)
 	// Stranger reports whether a connection's client has yet to log in. Such a client may send only small frames, and
-	// is dropped after LoginTimeout. If it is nil, no login is required.
+	// is dropped after LoginTimeout. If it is nil, no login is required. It must not block: new connections wait for it.
 	Stranger func(*ConnInfo) bool
 	Logger   Logger
 

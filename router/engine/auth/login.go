@@ -243,8 +243,12 @@ func (r *Authorizer) Login(ctx context.Context, caller *Principal, req *api.Logi
 	if c == nil || c.conn == nil {
 		return nil, api.Refuse(api.CodeUnsupported, "this connection does not support authentication")
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	select {
+	case c.loggingIn <- struct{}{}:
+		defer func() { <-c.loggingIn }()
+	case <-ctx.Done():
+		return nil, r.ToError(ctx.Err(), router.Subject{})
+	}
 	switch req.Mechanism {
 	case api.LoginSCRAM:
 	case api.LoginToken:
@@ -266,9 +270,10 @@ func (r *Authorizer) Login(ctx context.Context, caller *Principal, req *api.Logi
 		return nil, r.ToError(err, router.Subject{})
 	}
 	if done {
-		c.setIdentityLocked(c.login.Who(), false)
-		if c.who.User == api.NodeUser {
-			c.setIdentityLocked(Identity{User: req.As, Claims: req.Claims}, true)
+		if who := c.login.Who(); who.User == api.NodeUser {
+			c.setIdentity(Identity{User: req.As, Claims: req.Claims}, true)
+		} else {
+			c.setIdentity(who, false)
 		}
 		c.login = nil
 	}

@@ -23,10 +23,13 @@ type Principal struct {
 
 	assumed *placement.User // in place of a login; see Assume
 
-	mu    sync.Mutex
-	login *Login   // guarded by mu; nil: none has begun
-	who   Identity // guarded by mu; empty: not logged in
-	node  bool     // guarded by mu; a node acts for who, or for itself if who is empty
+	loggingIn chan struct{} // full while a login request runs; nil if conn is nil
+	login     *Login        // guarded by loggingIn; nil: none has begun
+
+	// mu is never held during a wait: the server's watchdog needs it, and new connections wait for the watchdog.
+	mu   sync.Mutex
+	who  Identity // guarded by mu; empty: not logged in
+	node bool     // guarded by mu; a node acts for who, or for itself if who is empty
 
 	by     audit.By // guarded by mu; the last result of Actor
 	byUser string   // guarded by mu; its user
@@ -38,7 +41,7 @@ type Principal struct {
 // NewPrincipal returns the principal of a connection of the native protocol. certified is the user that
 // the client certificate names, if any; that user need not log in.
 func NewPrincipal(conn *wire.ConnInfo, certified string) *Principal {
-	return &Principal{conn: conn, certified: certified}
+	return &Principal{conn: conn, certified: certified, loggingIn: make(chan struct{}, 1)}
 }
 
 // PrincipalOf returns the principal that a context names (As, Via), or this node if it names none. The
@@ -100,8 +103,10 @@ func (c *Principal) remember(u *placement.User, a *allowed) {
 	}
 }
 
-// setIdentityLocked replaces the identity. node means that a node has authenticated it.
-func (c *Principal) setIdentityLocked(who Identity, node bool) {
+// setIdentity replaces the identity. node means that a node has authenticated it.
+func (c *Principal) setIdentity(who Identity, node bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.who, c.node = who, node
 	for i := range c.allowed {
 		c.allowed[i].Store(nil)

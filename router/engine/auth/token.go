@@ -165,7 +165,7 @@ func (r *Authorizer) tokenLogin(ctx context.Context, c *Principal, from string, 
 	if err != nil {
 		return nil, r.ToError(err, router.Subject{})
 	}
-	c.setIdentityLocked(*one, false)
+	c.setIdentity(*one, false)
 	c.login = nil
 	return &api.LoginReply{Done: true, Until: cmp.Or(one.Claims.Until, expiry(one.In(r.logins.view())))}, nil
 }

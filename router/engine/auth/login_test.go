@@ -1,0 +1,74 @@
+package auth
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+)
+
+var delayedLogins = map[string]*api.LoginRequest{
+	"password": {Mechanism: api.LoginSCRAM, Payload: []byte("n,,n=ada,r=nonce")},
+	"token":    {Mechanism: api.LoginToken, Payload: []byte("malformed")},
+}
+
+// afterFailures returns a connection from an address whose logins have the longest delay.
+func afterFailures() (*Authorizer, *Principal) {
+	logins := NewLogins(func() *placement.View { return &placement.View{State: &placement.State{}} })
+	for range 20 {
+		logins.noteFailure("ada@127.0.0.1")
+		logins.noteFailure("token@127.0.0.1")
+	}
+	return &Authorizer{Router: &router.Router{}, logins: logins}, NewPrincipal(&wire.ConnInfo{Remote: "127.0.0.1:1"}, "")
+}
+
+// The server's watchdog reads the identity of every connection, and new connections wait for the watchdog.
+func TestDelayedLoginDoesNotLockTheIdentity(t *testing.T) {
+	for name, req := range delayedLogins {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, caller := afterFailures()
+				began := time.Now()
+				done := make(chan struct{})
+				go func() {
+					defer close(done)
+					_, _ = r.Login(t.Context(), caller, req)
+				}()
+				synctest.Wait()
+				if caller.mu.TryLock() {
+					caller.mu.Unlock()
+				} else {
+					t.Error("the identity is locked during the delay")
+				}
+				<-done
+				if took := time.Since(began); took != maxLoginDelay {
+					t.Errorf("the login took %v, want %v", took, maxLoginDelay)
+				}
+			})
+		})
+	}
+}
+
+func TestLoginsOfAConnectionRunOneAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, caller := afterFailures()
+		req := delayedLogins["token"]
+		began := time.Now()
+		go func() { _, _ = r.Login(t.Context(), caller, req) }()
+		synctest.Wait()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, e := r.Login(ctx, caller, req); e == nil || time.Since(began) != time.Second {
+			t.Errorf("a login with a timeout of 1s ended after %v with %v", time.Since(began), e)
+		}
+		if _, e := r.Login(t.Context(), caller, req); e == nil || time.Since(began) != 2*maxLoginDelay {
+			t.Errorf("two logins ended after %v with %v, want an error after %v", time.Since(began), e, 2*maxLoginDelay)
+		}
+	})
+}
