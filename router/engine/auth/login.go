@@ -211,7 +211,8 @@ func (l *Logins) storedName(sent string) string {
 // Who returns the authenticated identity.
 func (l *Login) Who() Identity { return Identity{User: l.user, Key: l.key} }
 
-// wait returns the delay of the next attempt.
+// wait returns what remains of the delay that began at the last failure. An attempt that the client
+// abandons does not restart it, so a client with a shorter timeout can still log in.
 func (l *Logins) wait(who string) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -219,7 +220,8 @@ func (l *Logins) wait(who string) time.Duration {
 	if f.n < slowAfter || time.Since(f.last) > failureTTL {
 		return 0
 	}
-	return min(maxLoginDelay, 100*time.Millisecond<<min(f.n-slowAfter, 10))
+	delay := min(maxLoginDelay, 100*time.Millisecond<<min(f.n-slowAfter, 10))
+	return max(0, delay-time.Since(f.last))
 }
 
 func (l *Logins) noteFailure(who string) {

@@ -72,3 +72,44 @@ func TestLoginsOfAConnectionRunOneAtATime(t *testing.T) {
 		}
 	})
 }
+
+// A client gives up an attempt after two seconds. If each attempt began the delay anew, it could never log in.
+func TestDelayCountsFromTheLastFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, caller := afterFailures()
+		failed := time.Now()
+		for range 10 {
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			_, e := r.Login(ctx, caller, delayedLogins["password"])
+			cancel()
+			if e == nil {
+				break
+			}
+		}
+		if took := time.Since(failed); took != maxLoginDelay {
+			t.Errorf("the attempts ended after %v, want %v", took, maxLoginDelay)
+		}
+	})
+}
+
+func TestEachGuessWaitsForTheWholeDelay(t *testing.T) {
+	guesses := map[string]func(context.Context, *Logins) (*Identity, error){
+		"password": func(ctx context.Context, l *Logins) (*Identity, error) {
+			return l.Password(ctx, "ada", "wrong", "127.0.0.1:1")
+		},
+		"token": func(ctx context.Context, l *Logins) (*Identity, error) {
+			return l.Token(ctx, "malformed", "127.0.0.1:1", "idb")
+		},
+	}
+	for name, guess := range guesses {
+		synctest.Test(t, func(t *testing.T) {
+			r, _ := afterFailures()
+			for i := range 3 {
+				began := time.Now()
+				if _, err := guess(t.Context(), r.logins); err == nil || time.Since(began) != maxLoginDelay {
+					t.Errorf("%s %d ended after %v with %v, want an error after %v", name, i, time.Since(began), err, maxLoginDelay)
+				}
+			}
+		})
+	}
+}

@@ -44,10 +44,9 @@ func (l *Logins) Token(ctx context.Context, token, from, protocol string) (*Iden
 	one, err := l.token(ctx, token)
 	if err != nil { // only failures are delayed, because many clients may share a proxy's address
 		attempts := "token@" + hostOf(from)
-		wait := l.wait(attempts)
 		l.noteFailure(attempts)
 		l.note("", hostOf(from), protocol, errBadToken)
-		if wait > 0 && !router.Pause(ctx, wait) {
+		if wait := l.wait(attempts); wait > 0 && !router.Pause(ctx, wait) {
 			return nil, ctx.Err()
 		}
 		return nil, err
