@@ -154,7 +154,7 @@ func (l *Login) Step(ctx context.Context, message string) (response string, done
 			return "", false, ctx.Err()
 		}
 	}
-	if err != nil || l.conversation.Done() && !l.conversation.Valid() {
+	if err != nil || l.conversation.Done() && !l.proved() {
 		l.all.noteFailure(who)
 		l.note(errWrongPassword)
 		return "", false, errWrongPassword
@@ -164,6 +164,11 @@ func (l *Login) Step(ctx context.Context, message string) (response string, done
 		l.note(nil)
 	}
 	return response, l.conversation.Done(), nil
+}
+
+// proved reports whether the client knows the password, and that password has not been replaced meanwhile.
+func (l *Login) proved() bool {
+	return l.conversation.Valid() && hmac.Equal(l.key, l.all.credentials(l.user).StoredKey)
 }
 
 func (l *Login) note(rejection *api.Error) {

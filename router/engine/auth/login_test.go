@@ -6,7 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/xdg-go/scram"
+
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -111,5 +115,35 @@ func TestEachGuessWaitsForTheWholeDelay(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestPasswordReplacedDuringALogin(t *testing.T) {
+	var view *placement.View
+	setPassword := func(password string) {
+		credentials, err := login.Credentials("ada", password)
+		if err != nil {
+			t.Fatal(err)
+		}
+		view = &placement.View{State: &placement.State{Users: []placement.User{{User: api.User{Name: "ada"}, Credentials: credentials}}}}
+	}
+	for _, replaced := range []bool{false, true} {
+		setPassword("old")
+		logins := NewLogins(func() *placement.View { return view })
+		var recorded audit.Record
+		logins.record = func(r audit.Record) { recorded = r }
+		server, _ := logins.Begin("127.0.0.1:1")
+		user, _ := scram.SHA256.NewClient("ada", "old", "")
+		client := user.NewConversation()
+		first, _ := client.Step("")
+		challenge, _, _ := server.Step(t.Context(), first)
+		if replaced {
+			setPassword("new")
+		}
+		proof, _ := client.Step(challenge)
+		_, done, err := server.Step(t.Context(), proof)
+		if done == replaced || (recorded.Code == api.CodeNotLoggedIn) != replaced {
+			t.Errorf("replaced: %t; logged in: %t (%v), recorded: %+v", replaced, done, err, recorded)
+		}
 	}
 }
