@@ -559,9 +559,11 @@ const (
 	// writeGrace is how long all ports together wait for running writes. Too short leaves a large write partly
 	// done; too long gets the process killed by its supervisor (scripts/deploy).
 	writeGrace = 20 * time.Second
+	// auditGrace is how much of writeGrace a shutdown may spend on audit events, which need a quorum.
+	auditGrace = 2 * time.Second
 )
 
-// drain stops accepting connections, and waits for the running requests.
+// drain stops accepting connections, waits for the running requests, and records the queued audit events.
 func (n *Node) drain(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, writeGrace)
 	defer cancel()
@@ -589,6 +591,9 @@ func (n *Node) drain(ctx context.Context) {
 		})
 	}
 	all.Wait()
+	flush, cancel := context.WithTimeout(ctx, auditGrace)
+	defer cancel()
+	n.engine.Auth.FlushEvents(flush)
 }
 
 // handOver gives every leadership to somebody else, in parallel. A group that

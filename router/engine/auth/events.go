@@ -15,7 +15,7 @@ import (
 // events queues audit records without a log entry of their own, such as logins and denials, for the placement
 // group. Requests do not wait for them: a login must not depend on a quorum. The first event of a kind is sent
 // at once, and its repetitions as one record a minute later, so that a looping client cannot fill the log.
-// Events that are unsent at shutdown are lost.
+// A graceful shutdown flushes the queue. Events that are unsent after that are lost.
 type events struct {
 	send func(ctx context.Context, records []audit.Record) error
 	now  func() uint64 // hlc timestamp
@@ -24,10 +24,11 @@ type events struct {
 	settled <-chan struct{}
 	direct  chan struct{} // full during RecordNow, whose batches must arrive in order
 
-	mu      sync.Mutex
-	seen    map[audit.Record]*eventCount // guarded by mu; keyed by the record without time and document ID
-	running bool                         // guarded by mu
-	wake    chan struct{}
+	mu       sync.Mutex
+	seen     map[audit.Record]*eventCount // guarded by mu; keyed by the record without time and document ID
+	stopped  chan struct{}                // guarded by mu; closed when run returns; nil: it does not run
+	flushing bool                         // guarded by mu; repetitions are sent at once
+	wake     chan struct{}
 }
 
 type eventCount struct {
@@ -65,10 +66,33 @@ func (e *events) note(r audit.Record, spawn func(func(context.Context)) bool) {
 	if c.n++; c.n == 1 {
 		c.id = strings.Clone(id)
 	}
-	if !e.running {
-		e.running = spawn(e.run)
+	if e.stopped == nil {
+		stopped := make(chan struct{})
+		started := spawn(func(ctx context.Context) {
+			defer close(stopped)
+			e.run(ctx)
+		})
+		if started {
+			e.stopped = stopped
+		}
 	}
 	router.TrySend(e.wake)
+}
+
+// flush sends all queued events, and waits until they are recorded or ctx ends. Later events are not delayed either.
+func (e *events) flush(ctx context.Context) {
+	e.mu.Lock()
+	e.flushing = true
+	stopped := e.stopped
+	router.TrySend(e.wake)
+	e.mu.Unlock()
+	if stopped == nil {
+		return
+	}
+	select {
+	case <-stopped:
+	case <-ctx.Done():
+	}
 }
 
 // run sends events until there are none.
@@ -106,7 +130,7 @@ func (e *events) due(now time.Time) (records []audit.Record, next time.Duration)
 	for r, c := range e.seen {
 		wait := repeatEvery - now.Sub(c.sent)
 		switch {
-		case wait > 0 && !c.sent.IsZero():
+		case wait > 0 && !c.sent.IsZero() && !e.flushing:
 		case c.n == 0:
 			delete(e.seen, r)
 			continue
@@ -118,6 +142,9 @@ func (e *events) due(now time.Time) (records []audit.Record, next time.Duration)
 			records = append(records, r)
 			c.n, c.sent, wait = 0, now, repeatEvery
 		}
+		if e.flushing {
+			wait = 0
+		}
 		if next == 0 || wait < next {
 			next = max(wait, time.Millisecond)
 		}
@@ -128,8 +155,11 @@ func (e *events) due(now time.Time) (records []audit.Record, next time.Duration)
 func (e *events) done() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.running = len(e.seen) > 0
-	return !e.running
+	if len(e.seen) > 0 {
+		return false
+	}
+	e.stopped = nil
+	return true
 }
 
 // RecordEvent queues an audit record. It does nothing unless the cluster exists and has level 2 or later.
@@ -140,6 +170,9 @@ func (r *Authorizer) RecordEvent(rec audit.Record) {
 	rec.Collection, rec.Detail = audit.Clean(rec.Collection, api.MaxCollectionBytes), audit.Clean(rec.Detail, 1000)
 	r.events.note(rec, r.Go)
 }
+
+// FlushEvents records the queued audit records before a shutdown. It gives up when ctx ends.
+func (r *Authorizer) FlushEvents(ctx context.Context) { r.events.flush(ctx) }
 
 // sendEvents implements events.send. Retries have the same batch number, so a batch is recorded once.
 func (r *Authorizer) sendEvents(ctx context.Context, records []audit.Record) error {
