@@ -3,8 +3,10 @@ package shardgroup
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -64,5 +66,64 @@ func TestRecoveryBesideLostHome(t *testing.T) {
 	c.wait("the other one to be settled", func() bool { return l.machine.LocksHeld() == lost })
 	if n := home.asked.Load() - before; n > 2*maxRecoveries {
 		t.Errorf("it had to wait for %d others", n)
+	}
+}
+
+// slowGroups answers each command after a delay, except those of one unreachable partition.
+type slowGroups struct {
+	elsewhere
+	delay       time.Duration
+	unreachable placement.PartitionID
+	resolved    sync.Map
+	forgotten   atomic.Bool
+}
+
+func (s *slowGroups) Step(ctx context.Context, x *fsm.Txn) (txn.Response, error) {
+	delay := s.delay
+	if x.Partition == s.unreachable {
+		delay = time.Hour
+	}
+	select {
+	case <-time.After(delay):
+	case <-ctx.Done():
+		return txn.Response{}, ctx.Err()
+	}
+	if x.Forget != nil {
+		s.forgotten.Store(true)
+	} else {
+		s.resolved.Store(x.Partition, true)
+	}
+	return txn.Response{State: txn.Done}, nil
+}
+
+// A recovery that times out starts again with the first participant, so one run must reach all of them.
+func TestRecoveryOfManyParticipants(t *testing.T) {
+	const participants, nowhere = 5000, 9999
+	record := &txn.CommittedRecord{At: 1}
+	for p := range placement.PartitionID(participants) {
+		record.Participants = append(record.Participants, p+1)
+	}
+	for name, groups := range map[string]*slowGroups{
+		"near":        {delay: 5 * time.Millisecond, unreachable: nowhere},
+		"slow":        {delay: 1500 * time.Millisecond, unreachable: nowhere},
+		"unreachable": {delay: 5 * time.Millisecond, unreachable: 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			k := maintenance{g: &Group{replica: replica{host: &Host{}}}}
+			recovery, first := txn.NewFinish(txn.ID{}, 0, record)
+			began := time.Now()
+			k.runRecovery(t.Context(), groups, txn.ID{}, recovery, first)
+			for _, p := range record.Participants {
+				if _, resolved := groups.resolved.Load(p); resolved != (p != groups.unreachable) {
+					t.Fatalf("%s: partition %d is resolved: %t", name, p, resolved)
+				}
+			}
+			if forgotten := groups.forgotten.Load(); forgotten != (groups.unreachable == nowhere) {
+				t.Errorf("%s: the record is deleted: %t", name, forgotten)
+			}
+			if took := time.Since(began); took > 1000*groups.delay {
+				t.Errorf("%s: the recovery took %v", name, took)
+			}
+		})
 	}
 }

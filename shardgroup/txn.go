@@ -164,18 +164,7 @@ func RecoverStatus(ctx context.Context, r Resolver, id txn.ID, coordinator place
 		if a, known := q.Outcome(); known {
 			return a, nil
 		}
-		responses := make([]txn.Response, len(ms))
-		errs := make([]error, len(ms))
-		var all sync.WaitGroup
-		for i := range ms {
-			one := func() { responses[i], errs[i] = r.Step(ctx, fsm.MessageTxn(id, ms[i])) }
-			if i < len(ms)-1 {
-				all.Go(one)
-			} else {
-				one()
-			}
-		}
-		all.Wait()
+		responses, errs := sendAll(ctx, r, id, ms)
 		var next []txn.Message
 		for i, m := range ms {
 			if errs[i] != nil {
@@ -185,6 +174,23 @@ func RecoverStatus(ctx context.Context, r Resolver, id txn.ID, coordinator place
 		}
 		ms = next
 	}
+}
+
+// sendAll sends messages concurrently, so that those for one group can share log entries.
+func sendAll(ctx context.Context, r Resolver, id txn.ID, ms []txn.Message) ([]txn.Response, []error) {
+	responses := make([]txn.Response, len(ms))
+	errs := make([]error, len(ms))
+	var all sync.WaitGroup
+	for i := range ms {
+		one := func() { responses[i], errs[i] = r.Step(ctx, fsm.MessageTxn(id, ms[i])) }
+		if i < len(ms)-1 {
+			all.Go(one)
+		} else {
+			one()
+		}
+	}
+	all.Wait()
+	return responses, errs
 }
 
 // waitOf describes a transaction's command for Waits.
@@ -401,6 +407,8 @@ const (
 	// it. The coordinator is usually faster.
 	finishAfter   = time.Second
 	maxRecoveries = 16
+	// maxRecoveryMessages is how many messages a recovery has in flight.
+	maxRecoveryMessages = 256
 	// These bound how long a prepared transaction stays undecided by this process's own clock, regardless of its
 	// deadline, because clocks can disagree.
 	shortestUndecided = time.Second
@@ -535,12 +543,13 @@ func (k *maintenance) wakeRecovery() {
 	}
 }
 
-// runRecovery sends a recovery's messages until it ends or times out. After a timeout, recoverTxns starts it again.
+// runRecovery sends a recovery's messages until it ends or times out. After a timeout, recoverTxns starts it again
+// from the beginning. Each resolved participant therefore renews the timeout, or a large transaction would never end.
 func (k *maintenance) runRecovery(ctx context.Context, r Resolver, id txn.ID, rec txn.Recovery, ms []txn.Message) {
-	ctx, cancel := context.WithTimeout(ctx, k.g.host.cfg.RoundTrip.Extend(2*time.Second, 12))
-	defer cancel()
+	timeout := k.g.host.cfg.RoundTrip.Extend(2*time.Second, 12)
+	deadline := time.Now().Add(timeout)
 	k.g.recovery.started.Add(1)
-	for !rec.Ended() && ctx.Err() == nil {
+	for !rec.Ended() && ctx.Err() == nil && time.Now().Before(deadline) {
 		if len(ms) == 0 {
 			select {
 			case <-time.After(20 * time.Millisecond):
@@ -550,16 +559,21 @@ func (k *maintenance) runRecovery(ctx context.Context, r Resolver, id txn.ID, re
 			ms = rec.Tick(0)
 			continue
 		}
-		var next []txn.Message
-		for _, m := range ms {
-			a, err := r.Step(ctx, fsm.MessageTxn(id, m))
-			if err != nil {
+		sent := ms[:min(len(ms), maxRecoveryMessages)]
+		ms = ms[len(sent):]
+		sending, cancel := context.WithDeadline(ctx, deadline)
+		responses, errs := sendAll(sending, r, id, sent)
+		cancel()
+		for i, m := range sent {
+			if errs[i] != nil {
 				rec.Lost(m)
 				continue
 			}
-			k.g.recovery.note(m.Step, &a)
-			next = append(next, rec.HandleResponse(m, a)...)
+			if m.Step == txn.Resolve {
+				deadline = time.Now().Add(timeout)
+			}
+			k.g.recovery.note(m.Step, &responses[i])
+			ms = append(ms, rec.HandleResponse(m, responses[i])...)
 		}
-		ms = next
 	}
 }

@@ -5,6 +5,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // commits returns how many commits with writes the nodes have coordinated, and how many of them met a conflict.
@@ -43,6 +46,23 @@ func logEntries(t *testing.T, d *Dev) (sum int) {
 		sum += int(index)
 	}
 	return sum
+}
+
+// awaitFinished waits until earlier transactions have no more entries to log. One that takes a second to
+// resolve is finished by recovery, with an entry for each partition.
+func awaitFinished(t *testing.T, d *Dev) {
+	t.Helper()
+	awaitResolved(t, d)
+	routertest.Until(t, "the end of all transactions", func() bool {
+		for _, n := range d.nodes {
+			for _, g := range n.host.Groups() {
+				if len(g.Machine().Unfinished(hlc.Max)) > 0 {
+					return false
+				}
+			}
+		}
+		return true
+	})
 }
 
 // driverSession sends the commands of one session, as a driver with several hosts does.
@@ -90,7 +110,6 @@ func TestMongoWrites(t *testing.T) {
 	const rounds = 60
 	expect(t, ask(`{"createIndexes":"c","indexes":[{"key":{"k":1},"name":"k"}],"$db":"shop"}`), `"ok":1.0`)
 	expect(t, ask(`{"createIndexes":"u","indexes":[{"key":{"k":1},"name":"k_1","unique":true}],"$db":"shop"}`), `"ok":1.0`)
-	// Without a session, or it would be one transaction. If that took a second to resolve, recovery would log an entry for each partition.
 	expect(t, ask(`{"insert":"c","documents":[`+list(`{"_id":%[1]d,"k":%[1]d}`, 1, 2000)+`],"$db":"shop"}`), `"n":2000`)
 
 	// A client that is alone never conflicts, not with its own session record either.
@@ -104,6 +123,7 @@ func TestMongoWrites(t *testing.T) {
 		{"batch", `{"update":"c","updates":[{"q":{"_id":%[1]d},"u":{"$inc":{"n":1}}},{"q":{"_id":10%[1]d},"u":{"$inc":{"n":1}}}]}`, 0},
 	} {
 		t.Run("cost "+tc.name, func(t *testing.T) {
+			awaitFinished(t, d)
 			_, conflicts := commits(t, d)
 			entries := logEntries(t, d)
 			for i := 1; i <= rounds; i++ {

@@ -220,3 +220,27 @@ func TestCostOfCommit(t *testing.T) {
 		t.Errorf("a commit within one group made %d log entries, txn/DESIGN.md says 1", least)
 	}
 }
+
+// A commit over all partitions whose coordinator vanishes is finished, with far fewer entries than partitions.
+func TestRecoveryOfAWideCommit(t *testing.T) {
+	t.Parallel()
+	d := startStable(t)
+	defer stopDev(t, d)
+	node := d.Nodes()[0]
+	var participants []placement.PartitionID
+	for p := range node.places.View().Partitions() - 1 {
+		participants = append(participants, placement.PartitionID(p+1))
+	}
+	id := txn.ID{Time: uint64(node.clock.Now())}
+	entries := logEntries(t, d)
+	decision, err := node.engine.Commits.Step(t.Context(), &fsm.Txn{ID: id, Decide: &fsm.Decide{MaxP: node.clock.Now(), Participants: participants}})
+	if err != nil || decision.State != txn.Committed {
+		t.Fatalf("decide: %+v, %v", decision, err)
+	}
+	awaitFinished(t, d)
+	entries = logEntries(t, d) - entries
+	t.Logf("%d entries for %d participants", entries, len(participants))
+	if entries >= len(participants) {
+		t.Error("the participants were resolved one at a time")
+	}
+}
