@@ -25,6 +25,7 @@ import (
 
 const (
 	defaultWorkerTimeout = 30 * time.Second
+	maxWorkerTimeout     = time.Hour
 	// consumeRound bounds the wait of a fetch, and so the time until a waiting worker shares its slots.
 	consumeRound   = 2 * time.Second
 	maxWorkers     = 256
@@ -40,7 +41,7 @@ func consume(ctx context.Context, s *engine.Session, req *api.ConsumeRequest) (*
 	switch {
 	case req.Worker == "" || len(req.Worker) > maxWorkerName || !utf8.ValidString(req.Worker):
 		return nil, api.Refuse(api.CodeBadRequest, "the name of a worker must have 1 to %d bytes of UTF-8", maxWorkerName)
-	case timeout < time.Second || timeout > time.Hour:
+	case timeout < time.Second || timeout > maxWorkerTimeout:
 		return nil, api.Refuse(api.CodeBadRequest, "the timeout of a worker must be between a second and an hour, not %s", timeout)
 	case req.Action > api.ConsumeLeave:
 		return nil, api.Refuse(api.CodeBadRequest, "unknown action %d of a worker", req.Action)
@@ -166,7 +167,7 @@ func (st *consumerState) act(worker string, action api.ConsumeAction, now hlc.Ti
 		st.remove(isWorker)
 		return nil
 	case api.ConsumeFetch:
-		st.remove(func(w consumerWorker) bool { return !isWorker(w) && w.Expires < uint64(now) })
+		st.remove(func(w consumerWorker) bool { return !isWorker(w) && !w.isAlive(now) })
 	}
 	rank := slices.IndexFunc(st.Workers, isWorker)
 	switch {
@@ -178,9 +179,10 @@ func (st *consumerState) act(worker string, action api.ConsumeAction, now hlc.Ti
 	default:
 		rank, st.Workers = len(st.Workers), append(st.Workers, consumerWorker{Name: worker})
 	}
-	// The margin lets most requests of an idle worker write nothing.
-	if w := &st.Workers[rank]; w.Expires < uint64(now.Add(timeout)) {
-		w.Expires = uint64(now.Add(timeout + timeout/3))
+	w := &st.Workers[rank]
+	w.TimeoutMillis = uint32(timeout.Milliseconds())
+	if !w.isAlive(now) || w.Expires < uint64(now.Add(timeout)) {
+		w.Expires = uint64(workerExpiry(now, timeout))
 	}
 	if action == api.ConsumeFetch {
 		st.balance(rank)

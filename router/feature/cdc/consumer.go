@@ -65,6 +65,22 @@ type consumerSlot struct {
 type consumerWorker struct {
 	Name    string `json:"name"`
 	Expires uint64 `json:"expires"`
+	// TimeoutMillis is 0 if a node of 0.3.0 has written the record.
+	TimeoutMillis uint32 `json:"timeoutMillis,omitempty"`
+}
+
+// isAlive reports whether the worker has not timed out. An expiry that is further ahead than its timeout allows was
+// set by a node with a wrong clock, and counts as passed.
+func (w *consumerWorker) isAlive(now hlc.Timestamp) bool {
+	timeout := cmp.Or(time.Duration(w.TimeoutMillis)*time.Millisecond, maxWorkerTimeout)
+	expires := hlc.Timestamp(w.Expires)
+	return now <= expires && expires <= workerExpiry(now.Add(hlc.Tolerance), timeout)
+}
+
+// workerExpiry returns the expiry of a worker that is active now. The margin lets most requests of an idle worker
+// write nothing.
+func workerExpiry(now hlc.Timestamp, timeout time.Duration) hlc.Timestamp {
+	return now.Add(timeout + timeout/3)
 }
 
 func openConsumer(r *engine.Engine, entry *placement.Consumer) (*consumer, error) {
@@ -195,8 +211,10 @@ func (c *consumer) renewal() time.Duration {
 	return min(time.Duration(c.keepSeconds())*time.Second/4, consumerRenewal)
 }
 
+// renewalDue is also true if the last renewal is in the future, because a node with a wrong clock has made it.
 func (c *consumer) renewalDue(st *consumerState) bool {
-	return c.e.Opts.Clock.Now() >= hlc.Timestamp(st.Renewed).Add(c.renewal())
+	now, renewed := c.e.Opts.Clock.Now(), hlc.Timestamp(st.Renewed)
+	return now >= renewed.Add(c.renewal()) || renewed > now.Add(hlc.Tolerance)
 }
 
 // retain moves the history lease to the oldest position of a stored state.

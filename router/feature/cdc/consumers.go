@@ -297,7 +297,7 @@ func (c *consumer) describe(ctx context.Context, viewer *engine.Session) (api.Co
 		return info, err
 	}
 	for _, w := range st.Workers {
-		if w.Expires >= uint64(now) {
+		if w.isAlive(now) {
 			info.Workers = append(info.Workers, w.Name)
 		}
 	}
