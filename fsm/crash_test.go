@@ -299,6 +299,34 @@ func TestOvertakenInstallIsDurable(t *testing.T) {
 	}
 }
 
+// Readers wait while an install replaces the rows, but not for a flush.
+func TestInstallFlushesBeforeItBlocksReaders(t *testing.T) {
+	ref := makeReference(t, 1, 10)
+	source := newReplica(t, nil)
+	source.mustApply(ref.log...)
+	var installing atomic.Pointer[Machine]
+	var flushes, blocked atomic.Int32
+	r := newReplica(t, errorfs.Wrap(pvfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		m := installing.Load()
+		if m == nil || op.Kind != errorfs.OpCreate || !strings.HasPrefix(op.Path, "state") || !strings.HasSuffix(op.Path, ".sst") {
+			return nil
+		}
+		flushes.Add(1)
+		if m.swap.TryRLock() {
+			m.swap.RUnlock()
+		} else {
+			blocked.Add(1)
+		}
+		return nil
+	})))
+	r.mustApply(ref.log[:5]...)
+	installing.Store(r.Machine)
+	copyTo(t, source, r)
+	if flushes.Load() == 0 || blocked.Load() > 0 {
+		t.Errorf("%d of %d flushes blocked readers", blocked.Load(), flushes.Load())
+	}
+}
+
 // finishInstall does what a node does at its start with an import it finds.
 func (ref *reference) finishInstall(t *testing.T, name string, p crashPoint, at uint64) bool {
 	t.Helper()

@@ -45,7 +45,7 @@ func (m *Machine) NewImporter(dir string) (*Importer, error) {
 
 // Install replaces the group's state with an import, atomically and durably, and then removes the import. An import
 // that is not ahead of the applied index is not used: Apply has overtaken it, or it was installed before. The state is
-// flushed instead, because the caller removes the log up to the import's index in either case.
+// flushed all the same, because the caller removes the log up to the import's index in either case.
 //
 // It may be called again after a crash at any point. mvcc.OpenImported finds an unfinished installation.
 func (m *Machine) Install(i *Imported) error {
@@ -57,15 +57,17 @@ func (m *Machine) Install(i *Imported) error {
 	if err := m.Err(); err != nil {
 		return fmt.Errorf("%w: %w", ErrHalted, err)
 	}
+	// Without this flush, replace would wait for one while it blocks readers.
+	if !mutant.On(mutant.InstallUnflushed) {
+		if err := m.engine.FlushNow(); err != nil {
+			return m.halt(fmt.Errorf("flushing the state of %s: %w", m.group, err))
+		}
+	}
 	if i.Applied > m.Applied() {
 		if err := m.replace(i); err != nil {
 			return m.halt(err)
 		}
 		m.log.Info("snapshot installed", "applied", i.Applied)
-	} else if !mutant.On(mutant.InstallUnflushed) {
-		if err := m.engine.FlushNow(); err != nil {
-			return m.halt(fmt.Errorf("flushing the state of %s: %w", m.group, err))
-		}
 	}
 	return i.Remove()
 }
