@@ -66,7 +66,8 @@ func (g *Gate) Caller(r *http.Request) (Caller, error) {
 	if err != nil {
 		return c, err
 	}
-	if c.user = who.In(v); c.user != nil {
+	c.view = g.o.View() // the login may have waited, and used a newer state
+	if c.user = who.In(c.view); c.user != nil {
 		c.User, c.who = c.user.Name, *who
 	}
 	return c, nil

@@ -129,3 +129,28 @@ func TestGate(t *testing.T) {
 		t.Errorf("another session: %d %s", w.Code, w.Body)
 	}
 }
+
+// A login can wait: after failures, or for a user that another node has just created.
+func TestPasswordSetDuringALogin(t *testing.T) {
+	withPassword := func(password string) *placement.View {
+		credentials, err := login.Credentials("ada", password)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return placement.NewView(&placement.State{Users: []placement.User{{User: api.User{Name: "ada"}, Credentials: credentials}}})
+	}
+	view, next := withPassword("old"), withPassword("new")
+	g := NewGate(Options{
+		View: func() *placement.View { return view },
+		Logins: auth.NewLogins(func() *placement.View {
+			view = next
+			return view
+		}),
+		Encrypted: func(*http.Request) bool { return true },
+	})
+	r := httptest.NewRequest(http.MethodGet, "/page", nil)
+	r.SetBasicAuth("ada", "new")
+	if caller, err := g.Caller(r); err != nil || caller.User != "ada" {
+		t.Errorf("the caller is %q, %v", caller.User, err)
+	}
+}
