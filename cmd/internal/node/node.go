@@ -593,7 +593,9 @@ func (n *Node) drain(ctx context.Context) {
 	all.Wait()
 	flush, cancel := context.WithTimeout(ctx, auditGrace)
 	defer cancel()
-	n.engine.Auth.FlushEvents(flush)
+	if !n.engine.Auth.FlushEvents(flush) {
+		n.log.Warn("the last audit events may be lost, because the placement group did not record them in time")
+	}
 }
 
 // handOver gives every leadership to somebody else, in parallel. A group that

@@ -79,19 +79,22 @@ func (e *events) note(r audit.Record, spawn func(func(context.Context)) bool) {
 	router.TrySend(e.wake)
 }
 
-// flush sends all queued events, and waits until they are recorded or ctx ends. Later events are not delayed either.
-func (e *events) flush(ctx context.Context) {
+// flush sends all queued events, and waits until they are recorded. It returns false if ctx ends first. Later events
+// are not delayed either.
+func (e *events) flush(ctx context.Context) bool {
 	e.mu.Lock()
 	e.flushing = true
 	stopped := e.stopped
 	router.TrySend(e.wake)
 	e.mu.Unlock()
 	if stopped == nil {
-		return
+		return true
 	}
 	select {
 	case <-stopped:
+		return true
 	case <-ctx.Done():
+		return false
 	}
 }
 
@@ -171,8 +174,8 @@ func (r *Authorizer) RecordEvent(rec audit.Record) {
 	r.events.note(rec, r.Go)
 }
 
-// FlushEvents records the queued audit records before a shutdown. It gives up when ctx ends.
-func (r *Authorizer) FlushEvents(ctx context.Context) { r.events.flush(ctx) }
+// FlushEvents records the queued audit records before a shutdown. It returns false if ctx ends first.
+func (r *Authorizer) FlushEvents(ctx context.Context) bool { return r.events.flush(ctx) }
 
 // sendEvents implements events.send. Retries have the same batch number, so a batch is recorded once.
 func (r *Authorizer) sendEvents(ctx context.Context, records []audit.Record) error {

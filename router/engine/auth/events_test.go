@@ -112,22 +112,22 @@ func TestFlushEndsWithoutAQuorum(t *testing.T) {
 		e := events{now: func() uint64 { return 7 }, send: func(context.Context, []audit.Record) error {
 			return &api.Error{Code: api.CodeUnavailable}
 		}}
-		flush := func() time.Duration {
+		flush := func() (bool, time.Duration) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			began := time.Now()
-			e.flush(ctx)
-			return time.Since(began)
+			flushed := e.flush(ctx)
+			return flushed, time.Since(began)
 		}
-		if took := flush(); took != 0 {
-			t.Errorf("a flush of no events took %v", took)
+		if flushed, took := flush(); !flushed || took != 0 {
+			t.Errorf("a flush of no events returned %t after %v", flushed, took)
 		}
 		e.note(audit.Record{Collection: "a"}, func(f func(context.Context)) bool {
 			go f(t.Context())
 			return true
 		})
-		if took := flush(); took != time.Second {
-			t.Errorf("a flush with a timeout of 1s took %v", took)
+		if flushed, took := flush(); flushed || took != time.Second {
+			t.Errorf("a flush with a timeout of 1s returned %t after %v", flushed, took)
 		}
 	})
 }
