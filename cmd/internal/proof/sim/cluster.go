@@ -89,15 +89,17 @@ type Cluster struct {
 	filled atomic.Bool // a disk has been filled
 
 	mu      sync.Mutex
-	closed  bool           // guarded by mu
-	notes   []string       // guarded by mu; what happened, for the report
-	fatals  []string       // guarded by mu; processes that ended themselves
-	halts   []string       // guarded by mu; replicas that stopped for good
-	undone  []error        // guarded by mu; what the operator asked for in vain
-	healed  time.Time      // guarded by mu; the last time that everything was
-	replays int            // groups whose log was replayed in full
-	taken   map[string]int // guarded by mu; steps by which nodes and replicas came and went
-	reaper  *reaper        // guarded by mu; nil: nobody dies at them
+	closed  bool      // guarded by mu
+	notes   []string  // guarded by mu; what happened, for the report
+	fatals  []string  // guarded by mu; processes that ended themselves
+	halts   []string  // guarded by mu; replicas that stopped for good
+	undone  []error   // guarded by mu; what the operator asked for in vain
+	healed  time.Time // guarded by mu; the last time that everything was
+	replays int       // groups whose log was replayed in full
+
+	disksAtHalt map[string]*disk // guarded by mu; nil: no replica has halted
+	taken       map[string]int   // guarded by mu; steps by which nodes and replicas came and went
+	reaper      *reaper          // guarded by mu; nil: nobody dies at them
 
 	bg sync.WaitGroup // lives of processes
 }
@@ -145,8 +147,12 @@ func (c *Cluster) stuck(err error) {
 
 func (c *Cluster) halted(n *Node, h *shardgroup.HaltError) {
 	c.note("%s halts a replica: %v", n.ID, h)
+	disks := c.copyDisks()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.disksAtHalt == nil {
+		c.disksAtHalt = disks
+	}
 	c.halts = append(c.halts, n.ID+": "+h.Error())
 }
 

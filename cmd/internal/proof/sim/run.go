@@ -41,6 +41,8 @@ type Result struct {
 	counts    map[string]workload.Counts
 	begun     time.Time // of the load, in virtual time
 	worked    time.Duration
+
+	disksAtHalt map[string]*disk
 }
 
 // Judge judges what the clients were told. It is called outside of the bubble:
@@ -234,6 +236,7 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 	res.State = append(res.State, c.failures(p.mayEndItself())...)
 	c.mu.Lock()
 	res.Steps = maps.Clone(c.taken)
+	res.disksAtHalt = c.disksAtHalt
 	c.mu.Unlock()
 	res.Died = reaper.died
 	res.Replayed = c.replays

@@ -147,6 +147,12 @@ func fail(t *testing.T, p *Plan, res *Result, again string) {
 	} else {
 		text += "picture: " + path + "\n"
 	}
+	disks := evidence(t, "-disks")
+	if halted, err := res.SaveDisks(disks); err != nil {
+		text += err.Error() + "\n"
+	} else if halted {
+		text += "the nodes' disks at the halt: " + disks + "\n"
+	}
 	fmt.Println(text)
 }
 
