@@ -70,7 +70,9 @@ func (t *lockTable) filterHolder(c placement.CollectionID, id string, self txn.I
 // writerInRange returns another transaction that is about to change what a range of IDs depends on, and the document.
 func (a *applier) writerInRange(p placement.PartitionID, r *txn.Range, self txn.ID) (*preparedTxn, string, error) {
 	first, id := a.m.txns.intentIn(p, r, self)
-	if first == nil || r.Filter == "" {
+	// A replica may or may not still see the rows of a dropped collection, depending on its caches and batches.
+	isDropped := a.view.isDropped(r.Collection) && !mutant.On(mutant.FilterReadsDropped)
+	if first == nil || r.Filter == "" || isDropped {
 		return first, id, nil
 	}
 	filtered := newFilteredRange(r)

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -109,11 +110,22 @@ func (w *writtenRows) untouched(start, end []byte, at hlc.Timestamp) bool {
 	}
 	start, end = start[groupBytes:], end[groupBytes:]
 	for i := len(w.rows) - 1; i >= 0 && w.rows[i].latest > at; i-- {
-		if key := w.rows[i].key; len(w.rows)-i > maxCompared || key >= string(start) && key < string(end) {
+		if len(w.rows)-i > maxCompared || mayHaveVersionIn(stringBytes(w.rows[i].key), start, end) {
 			return false
 		}
 	}
 	return true
+}
+
+// mayHaveVersionIn reports whether some timestamp puts a key into [start, end). Clients send the bounds of index
+// ranges, so a bound can lie between the versions of a key.
+func mayHaveVersionIn(key, start, end []byte) bool {
+	startsWithin := bytes.HasPrefix(start, key) && !mutant.On(mutant.SearchBoundUntimed)
+	return startsWithin || isBetween(key, start, end)
+}
+
+func isBetween(key, start, end []byte) bool {
+	return bytes.Compare(key, start) >= 0 && bytes.Compare(key, end) < 0
 }
 
 // eachAfter visits the rows that may have a version after at. It reports whether the list has all of them.
@@ -144,14 +156,22 @@ func (r *rowKeys) add(key []byte, at hlc.Timestamp) {
 	r.ends, r.times = append(r.ends, len(r.keys)), append(r.times, at)
 }
 
-// hasNewer reports whether a row in [start, end) has a version after at. Both keys have the group.
+// hasNewer reports whether a version after at lies in [start, end). Both keys have the group. It compares the same
+// keys as mvcc.Reader.FirstNewer, which a replica uses if the version is in an earlier batch.
 func (r *rowKeys) hasNewer(start, end []byte, at hlc.Timestamp) bool {
+	start, end = start[groupBytes:], end[groupBytes:]
+	var version []byte
 	from := 0
 	for i, to := range r.ends {
-		if key := r.keys[from:to]; r.times[i] > at && bytes.Compare(key, start[groupBytes:]) >= 0 && bytes.Compare(key, end[groupBytes:]) < 0 {
+		key := r.keys[from:to]
+		from = to
+		if r.times[i] <= at || !mayHaveVersionIn(key, start, end) {
+			continue
+		}
+		version = mvcc.AppendTime(append(version[:0], key...), r.times[i])
+		if isBetween(version, start, end) || mutant.On(mutant.SearchBoundUntimed) {
 			return true
 		}
-		from = to
 	}
 	return false
 }

@@ -133,9 +133,10 @@ part_linksim() { make linksim; }
 # state machines and leaders stepped over plain logs
 part_rules() { make rules RULES=10000; }
 
-# power losses of state machines and logs, also encrypted ones
+# power losses of state machines and logs, also encrypted ones, and replicas that lose their caches
 part_crashes() {
     gotest ./fsm -run '^TestCrashes' -crash.runs 90
+    gotest ./fsm -run '^TestReplicasAgreeOnTransactions$' -determinism.seeds 500
     gotest ./shardgroup/seglog ./shardgroup -run 'CrashEncrypted$' -count 10
 }
 

@@ -228,6 +228,7 @@ const (
 	PartUnchecked     Name = "part-unchecked"     // a store of another node, or an outdated one, is accepted
 	HeartbeatFastPath Name = "heartbeat-fast"     // heartbeats bypass the main loop, as by the library's default
 	CommitUntold      Name = "commit-untold"      // an idle group's restarted follower does not get the commit index
+	CommitUnverified  Name = "commit-unverified"  // a follower commits entries that the leader's message has not verified
 	SilenceIsConsent  Name = "silence-is-consent" // an idle group's unresponsive follower counts as alive
 )
 
@@ -409,6 +410,7 @@ const (
 	RangesUnvalidated   Name = "ranges-unvalidated"   // a range that was read may have changed
 	SearchesUnvalidated Name = "searches-unvalidated" // a searched index range may have gained documents
 	SearchEndsWithIndex Name = "search-index-dropped" // the drop of an index unlocks what was searched in it
+	SearchBoundUntimed  Name = "search-bound-untimed" // written entries are compared with a range without their timestamps
 	SearchesUnlocked    Name = "searches-unlocked"    // what a transaction has searched is not locked until the decision
 	AbortUnwritten      Name = "abort-unwritten"      // the coordinator partition reports an abort without recording it
 	LatePrepare         Name = "late-prepare"         // a Prepare that comes after Done prepares again
@@ -467,6 +469,7 @@ const (
 	FilterNewOnly       Name = "filter-new-only"       // a scan's filter is not applied to the version that was read
 	FilterUnlocked      Name = "filter-unlocked"       // a write may match the filter of a prepared scan
 	FilterIntentsUnseen Name = "filter-intents-unseen" // a scan's filter is not applied to prepared writes
+	FilterReadsDropped  Name = "filter-reads-dropped"  // a scan's filter is applied to the rows of a dropped collection
 	IDsAfterDelete      Name = "ids-after-delete"      // a scan at a timestamp follows IDs that a later delete has removed
 	MoveBesideValues    Name = "move-beside-values"    // a partition moves while a unique index is being built
 )

@@ -72,6 +72,8 @@ type Staging interface {
 //   - Every message, including heartbeats, reaches raft's main loop through Consumer. SetHeartbeatHandler
 //     deliberately does nothing. With raft's fast path, the term can rise on this package's goroutine while a deposed
 //     leader's main loop still accepts entries, and replicas diverge permanently (hashicorp/raft issue 695).
+//   - Raft gets no commit index beyond the end of a message. It would commit up to the end of its own log, whose
+//     later entries may be those of a deposed leader.
 //   - After Shut no message is sent or delivered.
 type RaftTransport struct {
 	peers *Peers
@@ -478,6 +480,9 @@ func (t *RaftTransport) serve(ctx context.Context, from *peerInfo, kind api.Kind
 		if err := decodeAppend(body, req); err != nil {
 			return nil, err
 		}
+		if !mutant.On(mutant.CommitUnverified) {
+			req.LeaderCommitIndex = min(req.LeaderCommitIndex, lastOf(req))
+		}
 		if len(req.Entries) > 0 {
 			if why := t.rejectErr.Load(); why != nil {
 				return nil, *why
@@ -502,7 +507,7 @@ func (t *RaftTransport) serve(ctx context.Context, from *peerInfo, kind api.Kind
 			}
 		}
 		if r.Success {
-			t.advanceKnownCommit(min(req.LeaderCommitIndex, lastOf(req)))
+			t.advanceKnownCommit(req.LeaderCommitIndex)
 		}
 		return appendRaftResponse(nil, t.fromAppendEntriesResponse(r)), nil
 	case api.KindRaftVote:

@@ -68,6 +68,9 @@ var (
 	simTargeted     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "targeted"}, seconds: 60}
 	policyFence     = catcher{ring: "unit", pkg: "placement", run: "^TestPolicies$", seconds: 10}
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
+	searchBounds    = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchBoundBetweenVersions$", seconds: 10}
+	sameDigests     = catcher{ring: "unit", pkg: "fsm", run: "^TestReplicasAgreeOnTransactions$", seconds: 30}
+	verifiedCommit  = catcher{ring: "unit", pkg: "shardgroup/transport", run: "^TestFollowerCommitsOnlyVerifiedEntries$", seconds: 20}
 	searchList      = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchValidatedByList$", seconds: 30}
 	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$|^TestScansSkipDeletedRuns$", seconds: 30}
 	splitTail       = catcher{ring: "unit", pkg: "router/engine", run: "^TestTailWithinTransaction$", seconds: 10}
@@ -324,6 +327,7 @@ var table = []row{
 	{mutant.LookStagedUnread, "what a coordinator partition has prepared does not count for a second look", ruleLooks, `no order explains`, 300},
 	{mutant.GapStale, "an index scan skips deleted entries without checking for new ones among them", indexGaps, `got .*, want`, 1},
 	{mutant.GapAddedLate, "a scan reports a gap into which a row was written meanwhile", indexGaps, `got .*, want`, 1},
+	{mutant.SearchBoundUntimed, "written entries are compared with an index range without their timestamps", searchBounds, `the vote is`, 1},
 	{mutant.SearchListEndless, "a search is validated by a list of written rows that has dropped the change", searchList, `the rows say`, 1},
 	{mutant.LookListEndless, "a list of written rows that begins later passes for complete", ruleLooks, `no order explains`, 300},
 	{mutant.LookRangesUnseen, "a second look asks only about documents that were found", smallFinds, `while new is written`, 3},
@@ -546,6 +550,7 @@ var table = []row{
 	{mutant.ScanShareUnchecked, "a group validates a scan although it has other partitions", scanMoves, `other partitions`, 1},
 	{mutant.ScanLocksOne, "a scan's lock covers only its participant", scanLocks, `writes into a locked range`, 1},
 	{mutant.FilterNewOnly, "a scan's filter is not applied to the version that was read", scanFilters, `the vote is`, 1},
+	{mutant.FilterReadsDropped, "a scan's filter is applied to the rows of a dropped collection", sameDigests, `differs from the leader's`, 1},
 	{mutant.FilterUnlocked, "a write may match the filter of a prepared scan", scanFilters, `beside a prepared scan`, 1},
 	{mutant.FilterIntentsUnseen, "a scan's filter is not applied to prepared writes", scanFilters, `beside a prepared write`, 1},
 	{mutant.ScanAttemptsMixed, "a scan commits with the locks of two placement maps", scanAttempts, `another attempt`, 1},
@@ -561,6 +566,7 @@ var table = []row{
 	{mutant.PartUnchecked, "votes and state are taken from another node or an earlier day", parts, `and the node starts`, 3},
 	{mutant.InstallUnfinished, "an interrupted install is forgotten", installCrash, `the recorded install was not completed`, 3},
 	{mutant.HeartbeatFastPath, "heartbeats overtake the main loop", heartbeat, `different entries at the same index`, 3},
+	{mutant.CommitUnverified, "a follower commits entries beyond the leader's message", verifiedCommit, `the follower has applied`, 1},
 	{mutant.CommitUntold, "an idle group's follower that starts again is not told what is committed", idleGroup, `has started again: sent false`, 3},
 	{mutant.SilenceIsConsent, "an idle group's follower that answers no heartbeat counts as alive", idleGroup, `a follower that is silent counts as alive`, 3},
 
