@@ -372,7 +372,9 @@ func TestReadFindsDamage(t *testing.T) {
 	l := open(t, fs, small)
 	defer shut(t, l)
 	put(t, l, 1, 1, 1, 1000)
+	l.mu.Lock()
 	seg, p, _ := l.table.find(1, 1)
+	l.mu.Unlock()
 	f, err := fs.OpenReadWrite(seg.path, files.Unspecified)
 	if err != nil {
 		t.Fatal(err)
