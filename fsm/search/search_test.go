@@ -196,7 +196,9 @@ func randomOperator(rng *rand.Rand, depth int) string {
 
 // TestScoresAreClusterWide: a query has the same results with 1 and 16 shard groups, in a transaction before its
 // commit and after it, in the past, in pages, and with a limit.
-func TestScoresAreClusterWide(t *testing.T) {
+func TestScoresAreClusterWide(t *testing.T) { InVirtualTime(t, testScoresAreClusterWide) }
+
+func testScoresAreClusterWide(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	one, many := newCorpus(t, 1, searchIndex(t, everyType)), newCorpus(t, 16, searchIndex(t, everyType))
 	for i := range 200 {
@@ -245,7 +247,9 @@ func TestScoresAreClusterWide(t *testing.T) {
 
 // TestTopKSkipsPostings: the best documents have the rare word, so most postings of the frequent ones are not read,
 // neither for the statistics nor for the search.
-func TestTopKSkipsPostings(t *testing.T) {
+func TestTopKSkipsPostings(t *testing.T) { InVirtualTime(t, testTopKSkipsPostings) }
+
+func testTopKSkipsPostings(t *testing.T) {
 	const docs = 3000
 	c := newCorpus(t, 1, searchIndex(t, `{"mappings":{"fields":{"t":{"type":"string"}}}}`))
 	req := &api.WriteRequest{Collection: "c"}
@@ -295,7 +299,9 @@ func TestSearchNeedsLevel4(t *testing.T) {
 	}
 }
 
-func TestLongDocumentIsIndexedWhole(t *testing.T) {
+func TestLongDocumentIsIndexedWhole(t *testing.T) { InVirtualTime(t, testLongDocumentIsIndexedWhole) }
+
+func testLongDocumentIsIndexedWhole(t *testing.T) {
 	var text strings.Builder
 	for i := range 5000 {
 		fmt.Fprintf(&text, "w%d ", i)

@@ -36,7 +36,9 @@ func (c corpus) load(n int, body func(i int) string) {
 
 // TestMemoryAgreesWithStorage: posting lists and terms in memory give the results of the stored ones, while
 // documents change, under a prefix, and in the past.
-func TestMemoryAgreesWithStorage(t *testing.T) {
+func TestMemoryAgreesWithStorage(t *testing.T) { InVirtualTime(t, testMemoryAgreesWithStorage) }
+
+func testMemoryAgreesWithStorage(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 2))
 	c := newCorpus(t, 2, searchIndex(t, everyType))
 	c.load(300, func(int) string { return randomDocument(rng) })
@@ -60,7 +62,9 @@ func TestMemoryAgreesWithStorage(t *testing.T) {
 }
 
 // TestFuzzyTermsFollowWrites: the terms in memory give the scores that a new index has.
-func TestFuzzyTermsFollowWrites(t *testing.T) {
+func TestFuzzyTermsFollowWrites(t *testing.T) { InVirtualTime(t, testFuzzyTermsFollowWrites) }
+
+func testFuzzyTermsFollowWrites(t *testing.T) {
 	const spec = `{"text":{"path":"t","query":"board","fuzzy":{"maxExpansions":2}}}`
 	docs := []string{`{"t":"beard"}`, `{"t":"beard hoard"}`, `{"t":"bored"}`}
 	c := newCorpus(t, 1, searchIndex(t, everyType), docs...)
@@ -89,7 +93,9 @@ func TestFuzzyTermsFollowWrites(t *testing.T) {
 }
 
 // TestWindowsAreSkipped: only the window with the best documents is read.
-func TestWindowsAreSkipped(t *testing.T) {
+func TestWindowsAreSkipped(t *testing.T) { InVirtualTime(t, testWindowsAreSkipped) }
+
+func testWindowsAreSkipped(t *testing.T) {
 	const docs = 20_000
 	c := newCorpus(t, 1, searchIndex(t, `{"mappings":{"fields":{"t":{"type":"string"}}}}`))
 	c.load(docs, func(int) string { return `{"t":"word other"}` })
@@ -181,7 +187,9 @@ func TestFoldingAnalyzer(t *testing.T) {
 }
 
 // TestTextByScoreSkips: $text in rank order gives the results of the stored entries, without reading them.
-func TestTextByScoreSkips(t *testing.T) {
+func TestTextByScoreSkips(t *testing.T) { InVirtualTime(t, testTextByScoreSkips) }
+
+func testTextByScoreSkips(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	words := func(most int) (text string) {
 		for range 1 + rng.IntN(most) {
