@@ -61,8 +61,14 @@ race() {
     GOGC=200 "$GO" test -count 1 -vet=off -race -short -p 2 -timeout 29m "${packages[@]}"
 }
 
-# make test under the race detector: storage and replication
-part_race-storage() { race ./fsm/... ./shardgroup/... ./placement/... ./txn/...; }
+# make test under the race detector: the state machine
+part_race-fsm() { race ./fsm; }
+
+# make test under the race detector: the rest of storage, and replication
+part_race-storage() {
+    # shellcheck disable=SC2046
+    race $("$GO" list ./fsm/... ./shardgroup/... ./placement/... ./txn/... | grep -v '/fsm$')
+}
 
 # make test under the race detector: the router and the Go client
 part_race-router() { race ./router/... ./client/... ./docs/... ./scripts/...; }
