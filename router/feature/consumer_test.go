@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -244,6 +245,38 @@ func TestConsumerFollowsItsCollection(t *testing.T) {
 		c.touch("things", 1)
 		if page := c.fetch("a", nil); len(page.Events) != 1 || page.Events[0].Collection != "things" {
 			t.Errorf("after the undrop: %+v", page.Events)
+		}
+	})
+}
+
+// A standby that copies its collections again drops the earlier ones, and cannot undrop them.
+func TestConsumerOfDroppedCollectionAtStandby(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		c.do(c.admin, api.CodeOK, createRequest("g", nil))
+		c.alter(api.AlterRequest{Action: api.AlterDrop, Name: "items"})
+		if advice := c.info("g").Error; !strings.Contains(advice, "undrop") {
+			t.Errorf("at a primary: %s", advice)
+		}
+		c.Place(placement.Command{SetLinks: &placement.SetLinks{Request: c.RequestID(), Links: placement.Links{Standby: true}}})
+		if advice := c.info("g").Error; strings.Contains(advice, "undrop") || !strings.Contains(advice, "create it again") {
+			t.Errorf("at a standby: %s", advice)
+		}
+	})
+}
+
+// The catalog has forgotten that the collection was created after the consumer's start.
+func TestConsumerStartsBeforeManyCatalogChanges(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		req := createRequest("g", nil)
+		req.Spec.Collection, req.Spec.After = "later", uint64(c.Clock.Now())
+		c.touch("later", 3)
+		for range 510 {
+			c.alter(api.AlterRequest{Action: api.AlterDrop, Name: "items"})
+			c.alter(api.AlterRequest{Action: api.AlterUndrop, Name: "items"})
+		}
+		c.do(c.admin, api.CodeOK, req)
+		if page := c.fetch("a", nil); len(page.Events) != 3 {
+			t.Errorf("%d events, want 3", len(page.Events))
 		}
 	})
 }

@@ -88,7 +88,8 @@ A rule is merge, lww or prefer:CLUSTER; for a field also counter, set, min or ma
 				&cli.BoolFlag{Name: "discard", Usage: "delete the writes that a former primary has kept aside, and print nothing"}),
 			command("reseed", "NAME", "copy all collections to this standby again",
 				`Readers see the old collections until the copy is complete. A standby whose link merges becomes
-an exact one: collections that only it has are dropped. idb link status shows the progress.`, "dr", a.withName((*client.DB).ReseedLink)),
+an exact one: collections that only it has are dropped. idb link status shows the progress.
+This cluster's consumer groups and sinks do not follow the new collections (see docs/cdc.md).`, "dr", a.withName((*client.DB).ReseedLink)),
 			command("verify", "NAME", "compare the documents of both sides",
 				`Compares the linked documents by digests, while both clusters accept writes. Prints one line
 of JSON for each document that is missing here, extra or different; the exit code is then 1.`, "shop", a.onStream(a.linkVerify)),

@@ -285,7 +285,16 @@ func (c *consumer) read(ctx context.Context, s *engine.Session, req api.WatchReq
 	case e != nil:
 		return nil, e
 	case dropped && len(page.Events) == 0 && !page.More:
-		return nil, api.Refuse(api.CodeCollectionNotFound, "consumer %s: collection %s was dropped (undrop it, or drop the consumer)", c.Name, source.Name)
+		return nil, c.droppedError(source.Name)
 	}
 	return page, nil
+}
+
+// droppedError says what to do after the last change of a dropped collection. A standby cannot undrop one.
+func (c *consumer) droppedError(collection string) *api.Error {
+	advice := "undrop it, or drop the consumer"
+	if c.e.Opts.Placement.View().Links.Standby {
+		advice = "if this standby has copied it again, drop the consumer and create it again"
+	}
+	return api.Refuse(api.CodeCollectionNotFound, "consumer %s: collection %s was dropped (%s)", c.Name, collection, advice)
 }

@@ -131,8 +131,13 @@ func defineConsumer(ctx context.Context, s *engine.Session, name string, spec *a
 			return entry, err
 		}
 	}
+	// The consumer reads by ID. A read by name would also need all changes of the catalog since the start.
+	var id placement.CollectionID
+	if known, ok := s.Engine().Opts.Placement.View().Collection(spec.Collection); ok {
+		id = known.ID
+	}
 	// This checks the permissions and the filter, and fixes the start.
-	page, e := s.WatchByID(ctx, &api.WatchRequest{Collection: spec.Collection, Filter: spec.Filter, After: spec.After, MaxEvents: 1, NoBody: true}, 0)
+	page, e := s.WatchByID(ctx, &api.WatchRequest{Collection: spec.Collection, Filter: spec.Filter, After: spec.After, MaxEvents: 1, NoBody: true}, id)
 	if e != nil {
 		return entry, e
 	}
