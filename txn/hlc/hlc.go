@@ -31,8 +31,8 @@ func FromMillis(ms int64) Timestamp { return Timestamp(max(ms, 0)) << counterBit
 func FromTime(t time.Time) Timestamp { return FromMillis(t.UnixMilli()) }
 
 // EndOf is the last timestamp of t's millisecond: a read "as of t" sees
-// everything that was written in it.
-func EndOf(t time.Time) Timestamp { return FromMillis(t.UnixMilli()+1) - 1 }
+// everything that was written in it. A time before 1970 counts as its first millisecond.
+func EndOf(t time.Time) Timestamp { return FromTime(t) | (1<<counterBits - 1) }
 
 // Soon returns a read timestamp for a clock that shows t. It is above most timestamps that other clocks have issued
 // in this millisecond. The end of the millisecond would be above all, but the next write would then fall into the

@@ -78,6 +78,11 @@ func TestTimestampParts(t *testing.T) {
 	if end := EndOf(at); end.Millis() != at.UnixMilli() || (end+1).Millis() != at.UnixMilli()+1 {
 		t.Errorf("EndOf(%v) is %v", at, end)
 	}
+	for _, early := range []time.Time{{}, time.UnixMilli(-1), time.UnixMilli(0)} {
+		if end := EndOf(early); end == 0 || end.Millis() != 0 {
+			t.Errorf("EndOf(%v) is %v", early, end)
+		}
+	}
 	if got := ts.Add(-time.Second); got.Millis() != at.UnixMilli()-1000 || uint16(got) != 5 {
 		t.Errorf("Add(-1s) is %v", got)
 	}

@@ -145,7 +145,7 @@ func (a *app) auditList(c *cli.Context) (err error) {
 			return err
 		}
 		if set {
-			*at = hlc.FromMillis(t.UnixMilli())
+			*at = max(hlc.FromTime(t), earliestTimestamp)
 		}
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {

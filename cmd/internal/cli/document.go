@@ -212,11 +212,19 @@ func longAgo(c *cli.Context, flag string) (time.Duration, bool) {
 	return ago, err == nil
 }
 
+// earliestTimestamp stands for all times up to the start of 1970. The timestamp 0 means that a request has none.
+const earliestTimestamp client.Timestamp = 1
+
+// timestampAgo returns the timestamp of a duration before the servers' time.
+func timestampAgo(db *client.DB, ago time.Duration) client.Timestamp {
+	return max(db.Now().Add(-ago), earliestTimestamp)
+}
+
 // byServers has "how long ago" count from the servers' time, now that it is
 // known: this machine's clock may be another.
 func byServers(c *cli.Context, db *client.DB, opts []client.ReadOption) []client.ReadOption {
 	if ago, ok := longAgo(c, "at"); ok {
-		opts = append(opts, client.AtTimestamp(db.Now().Add(-ago)))
+		opts = append(opts, client.AtTimestamp(timestampAgo(db, ago)))
 	}
 	return opts
 }

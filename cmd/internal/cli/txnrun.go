@@ -151,7 +151,7 @@ func (a *app) txnRun(c *cli.Context) error {
 	opts = append(opts, client.TxTimeout(limit))
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		if ago, ok := longAgo(c, "at"); ok {
-			opts = append(opts, client.TxAt(db.Now().Add(-ago)))
+			opts = append(opts, client.TxAt(timestampAgo(db, ago)))
 		}
 		var run *scriptRun
 		attempts, id := 0, ""

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 func (a *app) watchCommand() *cli.Command {
@@ -117,9 +118,9 @@ func (a *app) watch(c *cli.Context) error {
 // startTime converts the time of --from. A duration counts by the servers' clocks.
 func startTime(c *cli.Context, db *client.DB, at time.Time) client.Timestamp {
 	if ago, ok := longAgo(c, "from"); ok {
-		return db.Now().Add(-ago)
+		return timestampAgo(db, ago)
 	}
-	return client.Timestamp(0).Add(time.Duration(at.UnixMilli()) * time.Millisecond)
+	return max(hlc.FromTime(at), earliestTimestamp)
 }
 
 // printFeed prints events as they come.

@@ -261,6 +261,10 @@ func TestChangeStream(t *testing.T) {
 			t.Errorf("%s: %s, want %s", command, got, want)
 		}
 	}
+	for _, earliest := range []string{`{"$timestamp":{"t":0,"i":0}}`, `{"$timestamp":{"t":0,"i":1}}`} {
+		stage := `{"$changeStream":{"startAtOperationTime":` + earliest + `}}`
+		expect(t, ask(`{"aggregate":"other","pipeline":[`+stage+`],"cursor":{},"$db":"shop"}`), `"operationType":"insert"`)
+	}
 }
 
 // Every change of the catalog that a feed sees takes the clocks ahead, for a moment: however many there

@@ -123,7 +123,7 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	if o.has("startAtOperationTime") {
 		begins++
 		t, _ := o.get("startAtOperationTime").MongoTime()
-		req.After = uint64(timestampOf(t) - 1)
+		req.After = uint64(max(timestampOf(t), 2) - 1) // 0 would mean now
 	}
 	if o.has("resumeAfter") && o.has("startAfter") {
 		return refuse(50865, "Do not specify both 'resumeAfter' and 'startAfter' in a $changeStream stage")
