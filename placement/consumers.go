@@ -11,6 +11,8 @@ import (
 const (
 	// maxConsumers leaves most history leases of a shard group to other readers.
 	maxConsumers = 256
+	// DefaultConsumerKeep is the default of api.ConsumerSpec.KeepSeconds.
+	DefaultConsumerKeep = 24 * 3600
 
 	kindSetConsumer = 93
 	// consumersSection follows the jobs in the record of a state that has consumers.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -50,11 +51,21 @@ func (c *Collection) nameless() bool { return c.DroppedAt != 0 && c.Renaming == 
 // Retained yields the collections that can be undropped, in the order of their drops.
 func (s Collections) Retained() iter.Seq[*Collection] { return s.list(listRetained, 0) }
 
-// RetainedUntil is when the retention of a dropped collection ends.
+// RetainedUntil is when the retention of a dropped collection ends. Its consumers extend it, so that they can deliver
+// their remaining changes.
 func (s *State) RetainedUntil(c *Collection) hlc.Timestamp {
 	seconds := cmp.Or(c.Options.RetentionSeconds, s.Settings.RetentionSeconds)
 	if seconds == api.RetainForever {
 		seconds = foreverSeconds
+	}
+	for _, consumer := range s.Consumers {
+		if consumer.Collection != c.ID || mutant.On(mutant.ConsumerPurgedEarly) {
+			continue
+		}
+		var spec api.ConsumerSpec
+		if api.Decode(consumer.Spec, &spec) == nil {
+			seconds = max(seconds, cmp.Or(uint64(spec.KeepSeconds), DefaultConsumerKeep))
+		}
 	}
 	return hlc.Timestamp(c.DroppedAt).Add(time.Duration(seconds) * time.Second)
 }

@@ -192,6 +192,7 @@ const (
 	LookupUnread         Name = "lookup-unread"          // a commit does not depend on the lookups of a policy
 	LookupNotFollowed    Name = "lookup-not-followed"    // a live query keeps the first values of a policy's lookup
 	ErasureUnfenced      Name = "erasure-unfenced"       // a transaction commits although an erasure has removed what it has scanned
+	ErasureStaysBuffered Name = "erasure-stays-buffered" // the shared buffers of feeds outlast an erasure
 	ResidentStale        Name = "resident-stale"         // the codes in memory do not learn which entries were written
 	MergeMissesRewrite   Name = "merge-misses-rewrite"   // an entry that was merged into the codes is not listed again
 	MergeForgetsPast     Name = "merge-forgets-past"     // a read from before a merge sees the merged codes
@@ -312,6 +313,7 @@ const (
 	FeedTimeCut         Name = "feed-time-cut"         // a stream resumes after a timestamp that it has partly sent
 
 	ConsumerSkipsTakeover Name = "consumer-skips-takeover" // a worker reads all its slots from the position of the first
+	ConsumerPurgedEarly   Name = "consumer-purged-early"   // the consumers of a dropped collection do not extend its retention
 )
 
 // Defects of unique constraints.

@@ -249,6 +249,38 @@ func TestConsumerFollowsItsCollection(t *testing.T) {
 	})
 }
 
+// The collection's own retention is an hour.
+func TestConsumerRetainsDroppedCollection(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		longer := createRequest("longer", &api.SinkSpec{})
+		longer.Spec.KeepSeconds = 72 * 3600
+		c.do(c.admin, api.CodeOK, longer)
+		c.do(c.admin, api.CodeOK, createRequest("g", nil))
+		c.touch("items", 3)
+		c.touch("other", 3)
+		c.alter(api.AlterRequest{Action: api.AlterDrop, Name: "items"})
+		c.alter(api.AlterRequest{Action: api.AlterDrop, Name: "other"})
+		expect := func(after time.Duration, want ...string) {
+			t.Helper()
+			c.engines[1].PurgeExpired(t.Context(), time.Now().Add(after), hlc.Max)
+			var retained []string
+			for collection := range c.Places.View().Collections.Retained() {
+				retained = append(retained, collection.Name)
+			}
+			if !slices.Equal(retained, want) {
+				t.Fatalf("after %s, %q are retained, want %q", after, retained, want)
+			}
+		}
+		expect(71*time.Hour, "items")
+		c.do(c.admin, api.CodeOK, api.ConsumersRequest{Action: api.ConsumersDrop, Name: "longer"})
+		expect(23*time.Hour, "items")
+		if page := c.fetch("a", nil); len(page.Events) != 3 {
+			t.Errorf("%d events, want 3", len(page.Events))
+		}
+		expect(25 * time.Hour)
+	})
+}
+
 // A standby that copies its collections again drops the earlier ones, and cannot undrop them.
 func TestConsumerOfDroppedCollectionAtStandby(t *testing.T) {
 	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
@@ -257,8 +289,12 @@ func TestConsumerOfDroppedCollectionAtStandby(t *testing.T) {
 		if advice := c.info("g").Error; !strings.Contains(advice, "undrop") {
 			t.Errorf("at a primary: %s", advice)
 		}
+		c.touch("items", 1)
+		if advice := c.info("g").Error; !strings.Contains(advice, "earlier start") {
+			t.Errorf("if the name is taken: %s", advice)
+		}
 		c.Place(placement.Command{SetLinks: &placement.SetLinks{Request: c.RequestID(), Links: placement.Links{Standby: true}}})
-		if advice := c.info("g").Error; strings.Contains(advice, "undrop") || !strings.Contains(advice, "create it again") {
+		if advice := c.info("g").Error; strings.Contains(advice, "undrop") || !strings.Contains(advice, "earlier start") {
 			t.Errorf("at a standby: %s", advice)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -77,6 +78,70 @@ func TestEraseSelectsAndTellsFeeds(t *testing.T) {
 			t.Errorf("a feed that lags: %+v, %v", page, e)
 		}
 	})
+}
+
+// A subscriber that keeps up leaves the changes in its node's buffer, from which later subscribers are served.
+func TestEraseEmptiesBuffersOfFeeds(t *testing.T) {
+	for _, scope := range []string{"collection", "cluster", "dropped collection", "consumer"} {
+		t.Run(scope, func(t *testing.T) {
+			inConsumerCluster(t, func(t *testing.T, c *consumerCluster) { testEraseEmptiesBuffer(t, c, scope) })
+		})
+	}
+}
+
+func testEraseEmptiesBuffer(t *testing.T, c *consumerCluster, scope string) {
+	req := api.WatchRequest{After: c.now(), Before: true, WaitMillis: 1000}
+	var id placement.CollectionID
+	switch items, _ := c.Places.View().Collection("items"); scope {
+	case "collection":
+		req.Collection = items.Name
+	case "consumer":
+		req.Collection, id = items.Name, items.ID
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var subscriber sync.WaitGroup
+	defer subscriber.Wait()
+	defer cancel()
+	subscriber.Go(func() {
+		for req := req; ctx.Err() == nil; {
+			page, e := c.admin.WatchByID(ctx, &req, id)
+			if e != nil {
+				if ctx.Err() == nil {
+					t.Errorf("the subscriber that keeps up: %v", e)
+				}
+				return
+			}
+			req.From = page.Until
+		}
+	})
+	delivers := func(text string) bool {
+		page, e := c.admin.WatchByID(ctx, &req, id)
+		if e != nil {
+			t.Fatal(e)
+		}
+		return slices.ContainsFunc(page.Events, func(e api.FeedEvent) bool {
+			return bytes.Contains(slices.Concat(e.Doc.Body, e.Was.Body), []byte(text))
+		})
+	}
+
+	c.Put("n1", "items", "x", routertest.M{"by": 17, "text": "planted"})
+	if !delivers("planted") {
+		t.Fatal("the feed lacks the document before its erasure")
+	}
+	c.Put("n1", "items", "y", routertest.M{"by": 18, "text": "kept"})
+	if scope == "dropped collection" {
+		c.alter(api.AlterRequest{Action: api.AlterDrop, Name: "items"})
+	}
+	defer c.runSinks(0)()
+	c.submit(*c.erasure("e", api.EraseArgs{GraceSeconds: 5, IDs: api.EraseNoIDs}, "17", "items:by"))
+	c.await("e", api.JobSucceeded)
+	if scope == "dropped collection" { // it loses the document's ID too
+		if page, e := c.admin.WatchByID(ctx, &req, id); e == nil || e.Code != api.CodeHistoryExpired {
+			t.Errorf("a new subscriber gets %+v, %v, want expired history", page, e)
+		}
+	} else if delivers("planted") || !delivers("kept") {
+		t.Errorf("a new subscriber gets the erased document: %t; the other one: %t", delivers("planted"), delivers("kept"))
+	}
 }
 
 func TestEraseFollowsReferences(t *testing.T) {

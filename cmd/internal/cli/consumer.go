@@ -26,7 +26,8 @@ Examples:
 		Subcommands: []*cli.Command{{
 			Name: "create", ArgsUsage: "NAME COLLECTION",
 			Usage: "create a consumer group",
-			Description: `Creates a consumer group. It succeeds if an equal group exists.
+			Description: `Creates a consumer group. It succeeds if an equal group exists. A --from with a
+duration is a different start each time.
 
 Examples:
   idb consumer create billing orders --keep 72h`,

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -34,6 +35,10 @@ type hub struct {
 	mu      sync.Mutex
 	streams map[feedScope]*stream // guarded by mu, as are all fields of streams and of their reads
 	bytes   int                   // guarded by mu; of all buffers
+
+	// erasures is the sum of the end times of the catalog's erasure jobs, so it changes when one ends. It is guarded
+	// by mu.
+	erasures uint64
 }
 
 // stream holds the recent changes of a scope, unfiltered and with pre-images.
@@ -73,6 +78,7 @@ func (r *Reader) follow(ctx context.Context, scope feedScope, from fsm.ChangePos
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for {
+		h.noteErasuresLocked(r.Opts.Placement.View())
 		s := h.joinLocked(scope, after, r.Opts.Clock.Now())
 		if s == nil {
 			return nil, nil
@@ -115,6 +121,24 @@ func (r *Reader) follow(ctx context.Context, scope feedScope, from fsm.ChangePos
 			own := *read.err
 			return nil, &own
 		}
+	}
+}
+
+// noteErasuresLocked ends all streams if an erasure has ended since the last call, because their buffers may have
+// the erased versions.
+func (h *hub) noteErasuresLocked(v *placement.View) {
+	var erasures uint64
+	for _, job := range v.Jobs {
+		if job.Kind == api.JobErase {
+			erasures += job.EndedAt
+		}
+	}
+	if erasures == h.erasures || mutant.On(mutant.ErasureStaysBuffered) {
+		return
+	}
+	h.erasures = erasures
+	for _, s := range h.streams {
+		h.dropLocked(s)
 	}
 }
 

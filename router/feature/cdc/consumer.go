@@ -27,7 +27,7 @@ const (
 	consumerSlots = 32
 	// consumerRenewal is the longest interval between renewals of an active consumer's history lease.
 	consumerRenewal = 100 * time.Second
-	defaultKeep     = 24 * 3600
+	defaultKeep     = placement.DefaultConsumerKeep
 )
 
 var consumerRecordsOptions = api.CollectionOptions{Separator: "/", RetentionSeconds: 60}
@@ -292,9 +292,13 @@ func (c *consumer) read(ctx context.Context, s *engine.Session, req api.WatchReq
 
 // droppedError says what to do after the last change of a dropped collection. A standby cannot undrop one.
 func (c *consumer) droppedError(collection string) *api.Error {
+	const recreate = "create the consumer again with an earlier start"
+	v := c.e.Opts.Placement.View()
 	advice := "undrop it, or drop the consumer"
-	if c.e.Opts.Placement.View().Links.Standby {
-		advice = "if this standby has copied it again, drop the consumer and create it again"
+	if v.Links.Standby {
+		advice = "drop the consumer; if this standby has copied the collection again, " + recreate
+	} else if _, isTaken := v.Collection(collection); isTaken {
+		advice += "; to read the new collection of that name, " + recreate
 	}
 	return api.Refuse(api.CodeCollectionNotFound, "consumer %s: collection %s was dropped (%s)", c.Name, collection, advice)
 }

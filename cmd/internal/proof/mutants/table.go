@@ -102,6 +102,8 @@ var (
 	simPlugin       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "plugin"}, seconds: 120}
 	nameProtection  = catcher{ring: "unit", pkg: "placement", run: "^TestNameKeepsItsProtection$", seconds: 10}
 	erasedScan      = catcher{ring: "unit", pkg: "router/feature", run: "^TestErasureEndsOlderTransactions$", seconds: 30}
+	erasedBuffer    = catcher{ring: "unit", pkg: "router/feature", run: "^TestEraseEmptiesBuffersOfFeeds$", seconds: 30}
+	droppedSource   = catcher{ring: "unit", pkg: "router/feature", run: "^TestConsumerRetainsDroppedCollection$", seconds: 30}
 	undroppedFeed   = catcher{ring: "unit", pkg: "router/feature", run: "^TestFeedOmitsCollectionUndroppedElsewhere$", seconds: 30}
 	rewoundRecords  = catcher{ring: "unit", pkg: "cmd/internal/proof/migration", run: "^TestRewindIntoAnUpdate$", seconds: 30}
 	simView         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "view"}, seconds: 120}
@@ -384,6 +386,7 @@ var table = []row{
 	{mutant.LookupUnread, "a commit does not depend on the lookups of a policy", simMembers, `write of a former member|missing item`, 20},
 	{mutant.LookupNotFollowed, "a live query keeps the first values of a policy's lookup", simMembers, `a live result has`, 20},
 	{mutant.ErasureUnfenced, "a transaction commits although an erasure has removed what it has scanned", erasedScan, `has committed`, 1},
+	{mutant.ErasureStaysBuffered, "a new subscriber gets erased versions from the shared buffer", erasedBuffer, `gets the erased document: true`, 1},
 	{mutant.BranchReadsLatest, "a branch copies current versions, not those of its timestamp", branchSnapshot, `trial.items has`, 3},
 
 	{mutant.AppliedAgain, "entries below the applied index run again", ruleShard, `ran again`, 1000},
@@ -430,6 +433,7 @@ var table = []row{
 	{mutant.FeedTimeCut, "a feed passes over the rest of a commit of which it has given a part", feedMerged, `split`, 3},
 	{mutant.FeedKeepsFormerName, "a feed follows a collection that is undropped under another name", undroppedFeed, `elsewhere`, 1},
 	{mutant.ConsumerSkipsTakeover, "a worker skips the uncommitted changes of the partitions that it has taken over", simConsumer, `gap in consumer group`, 5},
+	{mutant.ConsumerPurgedEarly, "a dropped collection is purged with the undelivered changes of its consumers", droppedSource, `are retained, want`, 1},
 	{mutant.LiveIgnoresPreImage, "a document stays in a live query whose value it no longer has", simLive, `wrong live result`, 5},
 	{mutant.LiveWindowUnbounded, "a document enters a live query's window ahead of those that were not read", liveRandom, `differs from the query`, 3},
 	{mutant.ChangesUntilLast, "changes are read as far as one group has come, not all", changesMerged, `changes of`, 3},
