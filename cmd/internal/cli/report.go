@@ -53,10 +53,11 @@ func (a *app) reportOptions(c *cli.Context) (o compliance.Options, err error) {
 	if o.Since, _, err = readTimeOf(c, "since", now); err != nil {
 		return o, err
 	}
-	if o.Until, _, err = readTimeOf(c, "until", now); err != nil {
+	var hasEnd bool
+	if o.Until, hasEnd, err = readTimeOf(c, "until", now); err != nil {
 		return o, err
 	}
-	if o.Since.After(now) || !o.Until.IsZero() && !o.Since.Before(o.Until) {
+	if o.Since.After(now) || hasEnd && !o.Since.Before(o.Until) {
 		return o, exit.Usagef("idb report: the period is empty: --since must be in the past, and before --until")
 	}
 	if folder := c.String("backups"); folder != "" {

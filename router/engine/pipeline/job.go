@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -150,7 +151,7 @@ func (s *Jobs) Run(ctx context.Context, db Database, user string, req *api.Aggre
 			err = j.republish(ctx)
 		}
 		if err == nil && !j.record.Done {
-			at := uint64(j.record.At)
+			at := cmp.Or(uint64(j.record.At), req.AtTime)
 			if mutant.On(mutant.JobReadsAnew) {
 				at = 0
 			}

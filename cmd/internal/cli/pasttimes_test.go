@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // The timestamp 0 means that a request has none, so no time may be converted to it, or wrap around.
@@ -31,10 +33,25 @@ func TestTimesUpTo1970(t *testing.T) {
 		if out := r.run("audit list -o json --until %s", early); strings.Contains(out, "orders") {
 			t.Errorf("the audit log until %s: %s", early, out)
 		}
+		r.exits(exit.Usage, "report --until %s", early)
 		r.run("backup expire %s --before %s", backups, early)
 		if left := r.run("backup list %s -o json", backups); left != listed {
 			t.Errorf("the backups after an expiry before %s:\n%s\nwant\n%s", early, left, listed)
 			listed = left
 		}
 	}
+}
+
+func TestPipelineThatWritesReadsInThePast(t *testing.T) {
+	t.Parallel()
+	r := newRestoreRig(t)
+	r.run(`put orders a {"text":"earlier"}`)
+	at := r.moment()
+	r.run(`put orders a {"text":"later"}`)
+	r.run(`aggregate orders [{"$merge":"merged"}] --at %s`, at)
+	r.prints(r.run("get merged a"), "earlier")
+	r.exits(exit.Refused, `aggregate orders [{"$out":"orders"}] --at 2099-01-01T00:00:00Z`)
+	r.prints(r.run("get orders a"), "later")
+	r.run(`aggregate orders [{"$out":"orders"}] --at %s`, at)
+	r.prints(r.run("get orders a"), "earlier")
 }
