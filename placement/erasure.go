@@ -2,6 +2,8 @@ package placement
 
 import (
 	"slices"
+
+	"github.com/impossibledb/idb/client/api"
 )
 
 // NoteErasure prepares the catalog for an erasure that is about to remove versions. It is idempotent.
@@ -79,6 +81,24 @@ func (n *NoteErasure) fields(f *codec) {
 		number(f, &j.EndedAt)
 		f.bytes(&j.Checkpoint)
 	})
+}
+
+// Erasures summarizes the erasure jobs, for those who keep documents in memory.
+type Erasures struct {
+	Active bool
+	// Ended is the sum of their end times, so it changes when one ends.
+	Ended uint64
+}
+
+// Erasures returns the summary of the erasure jobs.
+func (s *State) Erasures() (summary Erasures) {
+	for _, job := range s.Jobs {
+		if job.Kind == api.JobErase {
+			summary.Active = summary.Active || job.Active()
+			summary.Ended += job.EndedAt
+		}
+	}
+	return summary
 }
 
 // A section of a state:

@@ -37,6 +37,7 @@ type consumerCluster struct {
 	budget   int // how many more events the destination accepts before it is down; negative: all
 	reject   string
 	delay    time.Duration // of each delivery; it is set before a sink runs
+	collect  time.Duration // as a sink of files does; it is set before a sink runs
 }
 
 func inConsumerCluster(t *testing.T, test func(*testing.T, *consumerCluster)) {
@@ -52,7 +53,7 @@ func inConsumerCluster(t *testing.T, test func(*testing.T, *consumerCluster)) {
 }
 
 func (c *consumerCluster) Describe() cdc.DestinationInfo {
-	return cdc.DestinationInfo{Address: "memory"}
+	return cdc.DestinationInfo{Address: "memory", Collect: c.collect}
 }
 func (c *consumerCluster) Close() {}
 

@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/feature/cdc"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -142,6 +143,52 @@ func testEraseEmptiesBuffer(t *testing.T, c *consumerCluster, scope string) {
 	} else if delivers("planted") || !delivers("kept") {
 		t.Errorf("a new subscriber gets the erased document: %t; the other one: %t", delivers("planted"), delivers("kept"))
 	}
+}
+
+// delivered reports whether the destination has received a text.
+func (c *consumerCluster) delivered(text string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.received, func(e cdc.SinkEvent) bool { return bytes.Contains(e.Doc.Body, []byte(text)) })
+}
+
+// A sink that retries has its batch in memory.
+func TestEraseReachesBatchOfFailingSink(t *testing.T) {
+	for name, reject := range map[string]string{"accepted": "", "rejected": "x"} {
+		t.Run(name, func(t *testing.T) {
+			inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+				c.do(c.admin, api.CodeOK, createRequest("s", &api.SinkSpec{}))
+				c.set(0, "")
+				c.Put("n1", "items", "x", routertest.M{"by": 17, "text": "planted"})
+				c.Put("n1", "items", "y", routertest.M{"by": 18, "text": "kept"})
+				defer c.runSinks(0)()
+				c.awaitInfo("s", func(i api.ConsumerInfo) bool { return i.State == api.ConsumerRetrying })
+				c.submit(*c.erasure("e", api.EraseArgs{GraceSeconds: 5}, "17", "items:by"))
+				c.await("e", api.JobSucceeded)
+				c.set(-1, reject)
+				c.awaitInfo("s", func(i api.ConsumerInfo) bool { return i.State == api.ConsumerActive && i.Pending == 0 })
+				if c.delivered("planted") || c.stores("planted") || !c.delivered("kept") {
+					t.Errorf("the erased document is delivered: %t; stored: %t; the other one is delivered: %t",
+						c.delivered("planted"), c.stores("planted"), c.delivered("kept"))
+				}
+			})
+		})
+	}
+}
+
+// The sink could not read its batch again, because the erasure removes the document's ID.
+func TestEraseFlushesCollectingSink(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		c.collect = time.Hour
+		c.do(c.admin, api.CodeOK, createRequest("s", &api.SinkSpec{}))
+		c.Put("n1", "items", "x", routertest.M{"by": 17, "text": "planted"})
+		defer c.runSinks(0)()
+		c.submit(*c.erasure("e", api.EraseArgs{GraceSeconds: 5, IDs: api.EraseAllIDs}, "17", "items:by"))
+		c.await("e", api.JobSucceeded)
+		if info := c.info("s"); info.Delivered != 2 || info.State != api.ConsumerActive {
+			t.Errorf("after the erasure: %+v, want the insert and the delete delivered", info)
+		}
+	})
 }
 
 func TestEraseFollowsReferences(t *testing.T) {

@@ -32,13 +32,10 @@ const (
 //
 // A stream reads only when a subscriber waits at its head, so the fastest subscriber sets the pace.
 type hub struct {
-	mu      sync.Mutex
-	streams map[feedScope]*stream // guarded by mu, as are all fields of streams and of their reads
-	bytes   int                   // guarded by mu; of all buffers
-
-	// erasures is the sum of the end times of the catalog's erasure jobs, so it changes when one ends. It is guarded
-	// by mu.
-	erasures uint64
+	mu       sync.Mutex
+	streams  map[feedScope]*stream // guarded by mu, as are all fields of streams and of their reads
+	bytes    int                   // guarded by mu; of all buffers
+	erasures uint64                // guarded by mu; the last placement.Erasures.Ended
 }
 
 // stream holds the recent changes of a scope, unfiltered and with pre-images.
@@ -127,12 +124,7 @@ func (r *Reader) follow(ctx context.Context, scope feedScope, from fsm.ChangePos
 // noteErasuresLocked ends all streams if an erasure has ended since the last call, because their buffers may have
 // the erased versions.
 func (h *hub) noteErasuresLocked(v *placement.View) {
-	var erasures uint64
-	for _, job := range v.Jobs {
-		if job.Kind == api.JobErase {
-			erasures += job.EndedAt
-		}
-	}
+	erasures := v.Erasures().Ended
 	if erasures == h.erasures || mutant.On(mutant.ErasureStaysBuffered) {
 		return
 	}

@@ -22,6 +22,8 @@ const (
 	// MaxBatchBytes and MaxBatchEvents end a batch that is collected from several pages.
 	MaxBatchBytes  = 16 << 20
 	MaxBatchEvents = 100_000
+	// CollectRound is how often a batch that is being collected checks whether it is urgent.
+	CollectRound = time.Second
 	// minRetry is the shortest pause after a failure.
 	minRetry = 100 * time.Millisecond
 	// maxReads bounds the attempts to read one page while the catalog changes.
@@ -51,6 +53,8 @@ type Follower struct {
 	Previous *engine.Session
 	// Collect is how long a batch grows after its first event. Rest is the pause after catching up.
 	Collect, Rest time.Duration
+	// Urgent reports that a batch may grow for only one CollectRound. It is required with Collect.
+	Urgent func() bool
 	// SaveEvery is how often an idle follower stores its position, so that the lease advances.
 	SaveEvery time.Duration
 	// Failing says that the stored position has an error. The first batch is then committed even if it is empty.
@@ -89,9 +93,13 @@ func (f *Follower) collect(ctx context.Context, from Position, wait time.Duratio
 	if err != nil || len(batch.Events) == 0 {
 		return batch, err
 	}
-	end, size := time.Now().Add(f.Collect), sizeOf(batch.Events)
+	began := time.Now()
+	end, size := began.Add(f.Collect), sizeOf(batch.Events)
 	for time.Until(end) >= time.Millisecond && size < MaxBatchBytes && len(batch.Events) < MaxBatchEvents {
-		page, err := f.page(ctx, Position{batch.Time, batch.Until}, min(time.Until(end), pollTime))
+		if time.Since(began) >= CollectRound && f.Urgent() {
+			break
+		}
+		page, err := f.page(ctx, Position{batch.Time, batch.Until}, min(time.Until(end), CollectRound))
 		if err != nil {
 			return batch, ctx.Err() // the next read fails again, as after a drop
 		}

@@ -281,7 +281,12 @@ func (c *consumer) read(ctx context.Context, s *engine.Session, req api.WatchReq
 	case ctx.Err() != nil: // the feed then returns empty pages without waiting
 		return nil, ctx.Err()
 	case e != nil && e.Code == api.CodeHistoryExpired:
-		return nil, api.Refuse(e.Code, "consumer %s: the changes of %s after its position are no longer retained (drop the consumer, and create it again)", c.Name, source.Name)
+		advice := "drop the consumer"
+		if !dropped {
+			advice += ", and create it again"
+		}
+		const text = "consumer %s: the changes of %s after its position are no longer retained (%s)"
+		return nil, api.Refuse(e.Code, text, c.Name, source.Name, advice)
 	case e != nil:
 		return nil, e
 	case dropped && len(page.Events) == 0 && !page.More:

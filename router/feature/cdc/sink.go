@@ -29,6 +29,9 @@ import (
 //
 // Every runner starts at a committed position and delivers in order. So even beside a runner that has been
 // replaced, the first delivery of a change follows that of the document's previous change.
+//
+// A batch in memory must not outlast an erasure. So a sink stops collecting during one. After one, it reads its batch
+// again instead of retrying it or storing its dead letters.
 
 // maxSinkRetry is the longest pause before a failed delivery is repeated.
 const maxSinkRetry = 10 * time.Second
@@ -172,11 +175,21 @@ func (j sinkJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, boo
 // sink is one attempt to run a sink. One goroutine uses it.
 type sink struct {
 	*consumer
-	run     *jobs.Run
-	session *engine.Session // of the owner
-	to      Destination
-	stored  *consumerState
+	run      *jobs.Run
+	session  *engine.Session // of the owner
+	to       Destination
+	stored   *consumerState
+	erasures uint64 // placement.Erasures.Ended before the batch was read
 }
+
+var errErased = api.Refuse(api.CodeUnavailable, "an erasure has ended, so the sink reads its changes again")
+
+func (s *sink) currentErasures() placement.Erasures { return s.e.Opts.Placement.View().Erasures() }
+
+// mayHoldErased reports whether an erasure has ended since the batch was read.
+func (s *sink) mayHoldErased() bool { return s.currentErasures().Ended != s.erasures }
+
+func (s *sink) isUrgent() bool { return s.currentErasures().Active || s.mayHoldErased() }
 
 func (s *sink) work(ctx context.Context) (err error) {
 	if s.to, err = openDestination(s.e, s.Consumer, &s.spec); err != nil {
@@ -187,6 +200,7 @@ func (s *sink) work(ctx context.Context) (err error) {
 		return err
 	}
 	s.run.Progress(s.stored.Delivered, 0)
+	s.erasures = s.currentErasures().Ended
 	lease := &follow.Lease{
 		Engine: s.e, Reader: s.ID.Random, Owner: "consumer " + s.Name, Seconds: s.keepSeconds(), Renewal: s.renewal(),
 		Source:   func() placement.CollectionID { return s.Collection },
@@ -200,7 +214,7 @@ func (s *sink) work(ctx context.Context) (err error) {
 		}
 	}
 	follower := follow.Follower{
-		Read: s.changes, Commit: s.deliverChanges, Lease: lease,
+		Read: s.changes, Commit: s.deliverChanges, Lease: lease, Urgent: s.isUrgent,
 		Collect: s.to.Describe().Collect, SaveEvery: s.renewal(), Failing: s.stored.Error != "",
 	}
 	if s.spec.Before {
@@ -238,7 +252,8 @@ func (s *sink) deliverSnapshot(ctx context.Context) error {
 			size += len(events[i].Doc.Body)
 		}
 		batch, scanned = append(batch, events...), last
-		if !more || time.Until(end) <= 0 || size >= follow.MaxBatchBytes || len(batch) >= follow.MaxBatchEvents {
+		isFull := size >= follow.MaxBatchBytes || len(batch) >= follow.MaxBatchEvents
+		if !more || isFull || time.Until(end) <= 0 || s.isUrgent() {
 			return s.deliver(ctx, batch, func(st *consumerState) { st.Scanned, st.InSnapshot = scanned, more })
 		}
 	}
@@ -314,6 +329,7 @@ func (s *sink) deliver(ctx context.Context, events []api.FeedEvent, advance func
 	})
 	if err == nil {
 		s.stored = next
+		s.erasures = s.currentErasures().Ended
 		s.run.Progress(next.Delivered, 0)
 	}
 	return err
@@ -333,6 +349,9 @@ func (s *sink) send(ctx context.Context, batch []*SinkEvent) error {
 				progressed = time.Now()
 			}
 		}
+		if s.mayHoldErased() && slices.ContainsFunc(batch, func(e *SinkEvent) bool { return e.Rejected != "" }) {
+			return errErased
+		}
 		if err == nil {
 			err = s.storeLetters(ctx, batch)
 		}
@@ -343,6 +362,9 @@ func (s *sink) send(ctx context.Context, batch []*SinkEvent) error {
 		s.run.Failed("sink " + s.Name)
 		if !router.Pause(ctx, follow.RetryDelay(time.Since(progressed), maxSinkRetry)) {
 			return ctx.Err()
+		}
+		if s.mayHoldErased() {
+			return errErased
 		}
 	}
 	s.run.Succeeded("sink " + s.Name)
