@@ -80,7 +80,7 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 	case outcome.rejected != nil:
 		return nil, api.Refuse(api.Code(outcome.rejected.Mongo), "%s", outcome.rejected.Message)
 	case outcome.Timestamp == 0:
-		outcome.Timestamp = max(hlc.Timestamp(last.Result().Time), last.Timestamp())
+		outcome.Timestamp = cmp.Or(hlc.Timestamp(last.Result().Time), last.Timestamp())
 	}
 	return &api.CallReply{Result: outcome.Document, Time: uint64(outcome.Timestamp)}, nil
 }

@@ -49,3 +49,29 @@ func TestProcedureBehindLaggingGateway(t *testing.T) {
 		})
 	}
 }
+
+// A read from the node's own replica has a timestamp that a commit in the same millisecond stays below.
+func TestCallReturnsCommitTimestamp(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		req := api.CallRequest{RequestID: c.RequestID()}
+		for _, node := range c.engines {
+			for range 2 {
+				reply, err := node.NewSession(nil).TransactOnce(t.Context(), &req, func(tx *session.Tx) (doc.Raw, error) {
+					if _, err := tx.Get(t.Context(), "items", "d1"); err != nil {
+						return nil, err
+					}
+					_, err := tx.Write(t.Context(), "items", api.WriteItem{Op: api.OpPut, ID: "d1", Body: routertest.Value(t, `{}`)})
+					return nil, err
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+				docs, err := c.admin.Backend().Get(t.Context(), "items", []string{"d1"}, 0)
+				if err != nil || docs[0].UpdatedAt != reply.Time {
+					t.Errorf("the call returns the timestamp %d, and has written %+v: %v", reply.Time, docs[0], err)
+				}
+			}
+			req.RequestID = c.RequestID()
+		}
+	})
+}
