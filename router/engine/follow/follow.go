@@ -22,8 +22,8 @@ const (
 	// MaxBatchBytes and MaxBatchEvents end a batch that is collected from several pages.
 	MaxBatchBytes  = 16 << 20
 	MaxBatchEvents = 100_000
-	// CollectRound is how often a batch that is being collected checks whether it is urgent.
-	CollectRound = time.Second
+	// collectRound is how often a batch that is being collected checks whether it is urgent.
+	collectRound = time.Second
 	// minRetry is the shortest pause after a failure.
 	minRetry = 100 * time.Millisecond
 	// maxReads bounds the attempts to read one page while the catalog changes.
@@ -53,7 +53,7 @@ type Follower struct {
 	Previous *engine.Session
 	// Collect is how long a batch grows after its first event. Rest is the pause after catching up.
 	Collect, Rest time.Duration
-	// Urgent reports that a batch may grow for only one CollectRound. It is required with Collect.
+	// Urgent reports that a batch may grow for only one collectRound. It is required with Collect.
 	Urgent func() bool
 	// SaveEvery is how often an idle follower stores its position, so that the lease advances.
 	SaveEvery time.Duration
@@ -96,10 +96,10 @@ func (f *Follower) collect(ctx context.Context, from Position, wait time.Duratio
 	began := time.Now()
 	end, size := began.Add(f.Collect), sizeOf(batch.Events)
 	for time.Until(end) >= time.Millisecond && size < MaxBatchBytes && len(batch.Events) < MaxBatchEvents {
-		if time.Since(began) >= CollectRound && f.Urgent() {
+		if time.Since(began) >= collectRound && f.Urgent() {
 			break
 		}
-		page, err := f.page(ctx, Position{batch.Time, batch.Until}, min(time.Until(end), CollectRound))
+		page, err := f.page(ctx, Position{batch.Time, batch.Until}, min(time.Until(end), collectRound))
 		if err != nil {
 			return batch, ctx.Err() // the next read fails again, as after a drop
 		}
