@@ -238,9 +238,18 @@ func (g FakeReplica) NotifyChanged(collections []placement.CollectionID, after h
 
 func (g FakeReplica) ReadClock(
 	_ context.Context, collections []placement.CollectionID,
-) (h txn.FenceResponse, err error) {
-	_, h.Clock = g.Core.Machine.Undecided(collections)
-	return h, g.confirm()
+) (txn.FenceResponse, error) {
+	return g.Core.undecided(collections), g.confirm()
+}
+
+// undecided returns the group clock and the undecided transactions that write to the collections.
+func (core *FakeGroup) undecided(collections []placement.CollectionID) txn.FenceResponse {
+	holders, clock := core.Machine.Undecided(collections)
+	h := txn.FenceResponse{Clock: clock}
+	for _, u := range holders {
+		h.Undecided = append(h.Undecided, txn.UnresolvedTxn{ID: u.ID, CoordinatorPartition: u.CoordinatorPartition})
+	}
+	return h
 }
 
 func (g FakeReplica) Verify(_ context.Context, parts []fsm.PartitionPart, epoch placement.Epoch) (*txn.Conflict, error) {
@@ -289,12 +298,8 @@ func (g FakeReplica) Fence(_ context.Context, collections, counts []placement.Co
 		return txn.FenceResponse{}, nil, &shardgroup.NotLeaderError{Group: core.ID, Leader: core.Leader}
 	}
 	token, _, _ := core.memory.Fence(time.Now().Add(time.Minute), collections)
-	h := txn.FenceResponse{Term: 3, Token: token}
-	var undecided []fsm.Holder
-	undecided, h.Clock = core.Machine.Undecided(collections)
-	for _, u := range undecided {
-		h.Undecided = append(h.Undecided, txn.UnresolvedTxn{ID: u.ID, CoordinatorPartition: u.CoordinatorPartition})
-	}
+	h := core.undecided(collections)
+	h.Term, h.Token = 3, token
 	kept := make([]shardgroup.CollectionCount, len(counts))
 	for i, c := range counts {
 		kept[i].Bound = core.Machine.Bound(c)

@@ -171,6 +171,51 @@ func idIn(c *FakeCluster, g placement.GroupID, n int) string {
 	}
 }
 
+// A commit returns before it is resolved, so its timestamp can be above the clock of a participant.
+func TestReadTimestampOfOneGroupCoversUnresolvedCommit(t *testing.T) {
+	InVirtualTime(t, func(t *testing.T) {
+		c := NewFakeCluster(t, 3, 3)
+		c.Put("n1", "things", "first", map[string]int{"n": 1})
+		view := c.Places.View()
+		things, _ := view.Collection("things")
+		committer := Component[*Committer](c.Nodes["n1"].Router)
+		latency := map[placement.NodeID]time.Duration{"n2": time.Millisecond, "n3": 2 * time.Millisecond}
+		c.Mu.Lock()
+		c.Intercept = func(_, to placement.NodeID, kind api.Kind) error {
+			if kind == api.KindGroupTxn {
+				time.Sleep(latency[to])
+			}
+			return nil
+		}
+		c.Mu.Unlock()
+		for read := range c.Groups {
+			written := api.TxnCollection{Name: "things", Number: uint32(things.ID)}
+			for group := range c.Groups {
+				item := api.WriteItem{Op: api.OpPut, ID: idIn(c, group, 0), Body: Body(t, map[string]int{"n": 2})}
+				written.Writes = append(written.Writes, item)
+			}
+			reply, e := committer.Commit(t.Context(), &api.CommitRequest{
+				ID: c.RequestID(), Attempt: 1, Collections: []api.TxnCollection{written},
+			})
+			if e != nil {
+				t.Fatal(e)
+			}
+			at, e := committer.ReadTimestamp(t.Context(), view, []placement.GroupID{read}, things.ID, router.Subject{})
+			if e != nil || uint64(at) < reply.Time {
+				t.Errorf("%s reads at %d, after a commit at %d: %v", read, at, reply.Time, e)
+			}
+			Until(t, "the commit is resolved", func() bool {
+				for _, group := range c.Groups {
+					if group.Machine.LocksHeld() > 0 {
+						return false
+					}
+				}
+				return true
+			})
+		}
+	})
+}
+
 func TestCountAtACut(t *testing.T) {
 	c := NewFakeCluster(t, 3, 3)
 	for i := range 30 {
