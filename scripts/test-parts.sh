@@ -70,8 +70,14 @@ part_race-storage() {
     race $("$GO" list ./fsm/... ./shardgroup/... ./placement/... ./txn/... | grep -v '/fsm$')
 }
 
-# make test under the race detector: the router and the Go client
-part_race-router() { race ./router/... ./client/... ./docs/... ./scripts/...; }
+# make test under the race detector: the router's engine
+part_race-engine() { race ./router/engine/...; }
+
+# make test under the race detector: the rest of the router, and the Go client
+part_race-router() {
+    # shellcheck disable=SC2046
+    race $("$GO" list ./router/... ./client/... ./docs/... ./scripts/... | grep -v /router/engine)
+}
 
 # make test under the race detector: the node
 part_race-node() { race ./cmd/internal/node; }
