@@ -399,11 +399,12 @@ func TestWriteFails(t *testing.T) {
 		if err := l.Update(Change{Key{1, 1}, nil}); !errors.Is(err, errorfs.ErrInjected) {
 			t.Errorf("update after a failure: %v", err)
 		}
-		if len(fatal) != 1 || !errors.Is(fatal[0], errorfs.ErrInjected) {
-			t.Errorf("fatal was told %v", fatal)
-		}
 		if err := l.Close(); !errors.Is(err, errorfs.ErrInjected) {
 			t.Errorf("closing a broken log: %v", err)
+		}
+		// The goroutine that prepares segments may have failed first. Close has waited for its call.
+		if len(fatal) != 1 || !errors.Is(fatal[0], errorfs.ErrInjected) {
+			t.Errorf("fatal was told %v", fatal)
 		}
 	}
 }
