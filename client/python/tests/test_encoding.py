@@ -16,6 +16,7 @@ from impossibledb import Client, Int64, ObjectId, _codec, _connection, errors
 from impossibledb import _messages_gen as wire
 from impossibledb._ids import decode_id, encode_id, partition
 from impossibledb._options import parse_url
+from impossibledb._queries import timestamp_of
 from impossibledb._values import Raw, pack, unpack
 
 VECTORS = json.loads((ROOT / "testdata/wire/vectors.json").read_text())
@@ -156,6 +157,11 @@ def test_values_that_cannot_be_stored():
 def test_errors_can_be_pickled():
     error = pickle.loads(pickle.dumps(errors._from_response(wire.Error(300, "changed", version=9))))
     assert (type(error), error.code, error.version, str(error)) == (errors.VersionConflictError, 300, 9, "changed")
+
+
+def test_time_before_1970_is_named():
+    with pytest.raises(errors.InvalidRequestError, match="before 1970"):
+        timestamp_of(datetime(1969, 1, 1, tzinfo=timezone.utc))
 
 
 def test_url():

@@ -147,7 +147,7 @@ func (t *instant) UnmarshalText(text []byte) error {
 	if at, err := time.Parse(time.RFC3339, string(text)); err == nil && at.Unix() > 0 && at.Year() < 6000 {
 		*t = instant(hlc.EndOf(at))
 	} else if (*timestamp)(t).UnmarshalText(text) != nil {
-		return errors.New("expected a commit token, or a time such as 2030-01-02T15:04:05Z")
+		return errors.New("expected a commit token, or a time such as 2030-01-02T15:04:05Z (after 1970)")
 	}
 	return nil
 }
