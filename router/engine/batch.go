@@ -111,7 +111,7 @@ func (s *Session) Execute(ctx context.Context, o BatchOptions, all []Statement) 
 			return out, cmp.Or(unknown, err)
 		}
 		most, alone = max(most, 2), max(alone-1, 0)
-		r, err := b.execute(ctx, &all[first], first)
+		r, err := b.executeAudited(ctx, &all[first], first)
 		if err != nil && b.Tx != nil {
 			r = StatementResult{} // the transaction is rolled back
 		}
@@ -128,6 +128,16 @@ func (s *Session) Execute(ctx context.Context, o BatchOptions, all []Statement) 
 		}
 	}
 	return out, nil
+}
+
+// executeAudited is execute, and records a rejection in the audit log.
+func (b *batch) executeAudited(ctx context.Context, st *Statement, index int) (StatementResult, error) {
+	ctx, latest := b.s.beginAttempts(ctx)
+	r, err := b.execute(ctx, st, index)
+	if err != nil {
+		b.s.auditOutcome(st.Collection, st.documentID(), latest, err)
+	}
+	return r, err
 }
 
 // execute runs one statement alone.
@@ -183,6 +193,7 @@ func (b *batch) nextRun(ctx context.Context, all []Statement, first, most int) (
 // tryRun runs statements in one transaction; first is the index of the first one. It returns the results of
 // those that it has committed, if any, and the length of the next run.
 func (b *batch) tryRun(ctx context.Context, first int, run []Statement) (results []StatementResult, next int, err error) {
+	ctx, _ = b.s.beginAttempts(ctx) // a statement that fails runs again alone
 	tx := b.s.Begin(session.Options{Born: b.born})
 	defer tx.Rollback(ctx)
 	failed := func(err error, next int) ([]StatementResult, int, error) {

@@ -44,35 +44,7 @@ func (r *Engine) writeAudited(ctx context.Context, caller *auth.Principal, req *
 	return reply, nil
 }
 
-// auditedRejections has the rejections that the attempts of one statement have recorded. They run one at a time.
-type auditedRejections struct{ all []auditedRejection }
-
-type auditedRejection struct {
-	collection, id string
-	code           api.Code
-}
-
-type auditedRejectionsKey struct{}
-
-// auditOnce returns the context for the attempts of one statement, which record an equal rejection only once.
-func auditOnce(ctx context.Context) context.Context {
-	return context.WithValue(ctx, auditedRejectionsKey{}, new(auditedRejections))
-}
-
-// noteRejection reports whether a rejection is new to the statement, and remembers it.
-func noteRejection(ctx context.Context, rejection auditedRejection) (isNew bool) {
-	audited, _ := ctx.Value(auditedRejectionsKey{}).(*auditedRejections)
-	if audited == nil {
-		return true
-	}
-	if slices.Contains(audited.all, rejection) {
-		return false
-	}
-	audited.all = append(audited.all, rejection)
-	return true
-}
-
-// commitAudited serves KindCommit. It records a rejection once per collection, under the first written document.
+// commitAudited serves KindCommit.
 func (s *Session) commitAudited(ctx context.Context, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
 	r, caller := s.e, s.caller
 	scope := r.Auth.ScopeOf(caller)
@@ -89,12 +61,7 @@ func (s *Session) commitAudited(ctx context.Context, req *api.CommitRequest) (*a
 		}
 		return reply, nil
 	}
-	for i := range req.Collections {
-		c := &req.Collections[i]
-		if len(c.Writes) > 0 && noteRejection(ctx, auditedRejection{c.Name, c.Writes[0].ID, e.Code}) {
-			r.Auth.RecordRejectedWrite(caller, c.Name, c.Writes[0].ID, "transaction", e)
-		}
-	}
+	s.auditCommit(ctx, req, e)
 	return nil, e
 }
 
@@ -165,6 +132,7 @@ func (s *Session) checkLabel(req *api.CommitRequest) *api.Error {
 // the document. It is the commit that reports a rejection by these hooks.
 func (s *Session) evaluate(ctx context.Context, req *api.EvaluateRequest) (*api.EvaluateReply, *api.Error) {
 	reply, e := s.e.Commits.Evaluate(ctx, req)
+	s.auditFailedUpdate(ctx, req.Collection, req.Document.ID, e)
 	if e != nil || reply.Body == nil {
 		return reply, e
 	}

@@ -66,13 +66,17 @@ func (s *Session) Insert(ctx context.Context, o BatchOptions, collection string,
 	b := s.newBatch(o)
 	b.repeated = waited
 	ctx = b.validating(ctx)
+	ctx, _ = s.beginAttempts(ctx)
 	check := false // whether IDs exist, at once
 	if b.Tx != nil {
 		items, _ := b.Tx.tx.Size()
 		most, _ := txn.Limits(s.e.Opts.Placement.View().Level)
 		check = items+2*len(all) < most // each read counts; otherwise the commit checks
 	}
-	fail := func(in *Insertion, err error) { out.Failures = append(out.Failures, InsertFailure{in, b.bounded(err)}) }
+	fail := func(in *Insertion, err error) {
+		s.auditOutcome(collection, in.ID, nil, err)
+		out.Failures = append(out.Failures, InsertFailure{in, b.bounded(err)})
+	}
 	for most := maxInsertDocuments; len(all) > 0 && !(b.Ordered && len(out.Failures) > 0); {
 		some := firstInsertions(all, most)
 		run := func(write writeFunc) (StatementResult, error) {

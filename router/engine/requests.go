@@ -93,7 +93,11 @@ func (s *Session) Find(ctx context.Context, req *api.FindRequest, send router.Se
 
 // findInCollection is Find for a name that the caller has resolved to a collection.
 func (s *Session) findInCollection(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
-	return stream(ctx, s, api.KindFind, req, send, s.e.Reads.Find)
+	page, e := stream(ctx, s, api.KindFind, req, send, s.e.Reads.Find)
+	if len(req.Update) > 0 {
+		s.auditFailedUpdate(ctx, req.Collection, "", e)
+	}
+	return page, e
 }
 
 // findForClient is Find for a client, which gets the read set of a transaction's query.

@@ -52,7 +52,6 @@ func (b *batch) run(ctx context.Context, collection, id string, index int, write
 			return *known, known.Err
 		}
 	}
-	ctx = auditOnce(ctx)
 	r, err = b.commit(ctx, collection, record, index, write, optimistic)
 	if router.CodeOf(err) == api.CodeVersionConflict {
 		b.s.e.contention.Record(collection, id)

@@ -119,7 +119,13 @@ func (s *Session) SessionWrite(ctx context.Context, req *api.SessionWriteRequest
 	}
 	reply := new(api.SessionWriteReply)
 	return reply, s.inTransaction(ctx, req.Transaction, nil, func(t *heldTx) error {
-		err := t.write(ctx, req, reply)
+		attempts, latest := s.beginAttempts(ctx)
+		err := t.write(attempts, req, reply)
+		id := ""
+		if len(req.Items) == 1 {
+			id = req.Items[0].ID
+		}
+		s.auditOutcome(req.Collection, id, latest, err)
 		if err != nil && !mutant.On(mutant.SessionKeepsFailedWrite) {
 			t.end(ctx)
 		}

@@ -158,6 +158,14 @@ func (st *Statement) target() string {
 	return filterID(st.Filter)
 }
 
+// documentID returns the ID of the document that the statement inserts, or that its filter names, or "".
+func (st *Statement) documentID() string {
+	if st.Insert != nil {
+		return st.Insert.ID
+	}
+	return filterID(st.Filter)
+}
+
 // byID returns the ID of the statement's document if a get can replace the query, or "".
 func (st *Statement) byID() string {
 	if st.Multi || st.Fields.Len() > 0 {
