@@ -64,12 +64,25 @@ func (a *app) reportPurged(c *client.ConsumerInfo) {
 }
 
 func (a *app) reportConsumer(c *client.ConsumerInfo, consequence string) {
-	kind := "consumer group"
-	if c.Type == api.ConsumerSink {
-		kind = "sink"
-	}
 	collection := display.Printable(c.Collection)
-	a.say("the %s %s does not follow a new collection %s: %s", kind, c.Name, collection, consequence)
+	a.say("the %s %s does not follow a new collection %s: %s", consumerKind(c), c.Name, collection, consequence)
+}
+
+// reportErasedSources names the consumers of the dropped collections in which an erasure has found documents.
+func (a *app) reportErasedSources(ctx context.Context, db *client.DB, erasure *client.JobInfo) {
+	const text = "the %s %s fails, and loses its undelivered changes, if they include an erased document of the dropped collection %s"
+	for _, c := range visibleConsumers(ctx, db) {
+		if c.CollectionState == api.SourceDropped && erasure.Value("documents in "+c.Collection+" (dropped)") > 0 {
+			a.say(text, consumerKind(&c), c.Name, display.Printable(c.Collection))
+		}
+	}
+}
+
+func consumerKind(c *client.ConsumerInfo) string {
+	if c.Type == api.ConsumerSink {
+		return "sink"
+	}
+	return "consumer group"
 }
 
 // reportPlugins names the plugins whose hooks, triggers or merge functions did not follow a rename.

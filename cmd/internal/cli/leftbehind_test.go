@@ -142,3 +142,24 @@ func TestLeavesHandler(t *testing.T) {
 		}
 	}
 }
+
+func TestErasureReportsConsumersOfDroppedCollection(t *testing.T) {
+	t.Parallel()
+	_, addr := devCluster(t)
+	var said string
+	for _, line := range []string{
+		"collection create a", "collection create b", "collection create c",
+		"consumer create of-a a", "consumer create of-b b", "consumer create of-c c",
+		`put a d {"by":"u17"}`, `put b d {"by":"u18"}`, `put c d {"by":"u17"}`,
+		"collection drop a --yes", "collection drop b --yes",
+		"privacy erase u17 --field by --dry-run",
+	} {
+		var code int
+		if code, _, said = runCLI(t, "", []string{"IDB_ADDR=" + addr}, strings.Fields(line)...); code != exit.OK {
+			t.Fatalf("idb %s: exit code %d\n%s", line, code, said)
+		}
+	}
+	if !strings.Contains(said, "the consumer group of-a fails") || strings.Count(said, "the consumer group") != 1 {
+		t.Errorf("want a report of of-a alone:\n%s", said)
+	}
+}

@@ -178,6 +178,7 @@ func (a *app) privacyErase(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+		a.reportErasedSources(ctx, db, &job)
 		if o.KeepFiles && !o.DryRun {
 			a.say("the nodes' files have the data until an erasure without --keep-files")
 		}
