@@ -169,7 +169,10 @@ func TestJoin(t *testing.T) {
 
 // An unresponsive voter costs a few milliseconds, once: the other one is queried, and queried first from then on.
 func TestSilentVoter(t *testing.T) {
-	c := seeded(t, 3, 1, sleepyLeader)
+	c := seeded(t, 3, 1, func(id placement.NodeID, cfg *Config) {
+		steady(id, cfg) // the followers hear nothing while their responses are held
+		sleepyLeader(id, cfg)
+	})
 	l := c.leadBy(1, "n1")
 	if err := l.ReadIndex(ctxFor(t, 2*time.Second)); err != nil {
 		t.Fatal(err)
