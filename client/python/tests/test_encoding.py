@@ -160,7 +160,7 @@ def test_errors_can_be_pickled():
 
 
 def test_time_before_1970_is_named():
-    with pytest.raises(errors.InvalidRequestError, match="before 1970"):
+    with pytest.raises(errors.InvalidRequestError, match="a date with a time zone.*after 1970"):
         timestamp_of(datetime(1969, 1, 1, tzinfo=timezone.utc))
 
 

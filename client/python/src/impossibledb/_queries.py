@@ -82,10 +82,9 @@ def timestamp_of(moment: Moment | None) -> int:
         timestamp = Timestamp.from_datetime(moment) if isinstance(moment, datetime) else int(moment)
     except (TypeError, ValueError):
         timestamp = -1
-    if isinstance(moment, datetime) and moment.utcoffset() is not None and timestamp < 0:
-        raise InvalidRequestError(f"{moment!r} is before 1970", Code.BAD_REQUEST)
     if not 0 <= timestamp < 2**64:
-        raise InvalidRequestError(f"{moment!r} is not a timestamp or a date with a time zone", Code.BAD_REQUEST)
+        message = f"{moment!r} is not a timestamp or a date with a time zone (after 1970)"
+        raise InvalidRequestError(message, Code.BAD_REQUEST)
     return int(timestamp)
 
 
