@@ -60,6 +60,7 @@ type Steps struct {
 	Transfer     []TransferStep // leaderships to transfer
 	Indexes      []IndexStep    // indexes to send to groups led here, or progress to report
 	Release      []GroupID      // groups led here that are being removed and are empty
+	Confirm      []Command      // confirmations to propose on behalf of removed groups
 
 	// Checked is, for each group led here, a catalog version below which it has every change of indexes.
 	Checked map[GroupID]uint64
@@ -155,6 +156,9 @@ func Reconcile(v *View, o Observed) Steps {
 		}
 	}
 	slices.Sort(steps.Discard)
+	if o.Member {
+		steps.Confirm = v.confirmRemoved()
+	}
 	member := slices.Contains(v.Members, o.Self)
 	leaving := v.ReplicaState(0, o.Self).Leaving
 	steps.Join = member && !o.Member && !leaving

@@ -262,6 +262,41 @@ func (s *State) retire() {
 	}
 }
 
+// confirmRemoved returns the confirmations that removed groups still owe. The last confirmation in retire can end a
+// rename, which starts further changes while the group is still listed. retire must not omit the group from those,
+// because members of an earlier release apply the same entries.
+func (s *State) confirmRemoved() (all []Command) {
+	if s.Level < Level4 || int(s.lastGroup()) == len(s.Groups) { // no renames, or no removed group
+		return nil
+	}
+	for c := range s.Collections.Unsettled() {
+		for _, g := range s.removedAmong(c.Unheard) {
+			all = append(all, Command{IndexHeard: &IndexHeard{Collection: c.ID, Group: g, At: c.IndexesAt}})
+		}
+		for _, g := range s.removedAmong(c.Pending) {
+			all = append(all, Command{FinishDrop: &FinishDrop{Collection: c.ID, Group: g}})
+		}
+		for i := range c.Indexes {
+			x := &c.Indexes[i]
+			for _, g := range s.removedAmong(x.Unheard) {
+				heard := &IndexHeard{Collection: c.ID, Index: x.ID, Group: g, At: c.IndexesAt}
+				all = append(all, Command{IndexHeard: heard})
+			}
+		}
+	}
+	return all
+}
+
+// removedAmong returns those of the groups that no longer exist.
+func (s *State) removedAmong(groups []GroupID) (removed []GroupID) {
+	for _, g := range groups {
+		if _, exists := s.Group(g); !exists {
+			removed = append(removed, g)
+		}
+	}
+	return removed
+}
+
 func (c *SetGroups) fields(f *codec) {
 	f.request(&c.Request)
 	number(f, &c.Epoch)

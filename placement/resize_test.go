@@ -155,3 +155,81 @@ func TestResizeKeepsUsedGroups(t *testing.T) {
 		}
 	}
 }
+
+// The removal of a group can be the last confirmation of a rename. The changes that this starts list the removed
+// group too, and must end without it.
+func TestRemovedGroupEndsRename(t *testing.T) {
+	for _, replace := range []bool{false, true} {
+		w := newWorld(t, 3, 3, 3)
+		id := func() api.RequestID {
+			w.request++
+			return api.RequestID{Time: w.request}
+		}
+		must := func(c Command) {
+			t.Helper()
+			if err := w.apply(c).Err(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		unsettled := func() []*Collection { return slices.Collect(w.m.View().Collections.Unsettled()) }
+		confirm := func(groups ...GroupID) {
+			for _, c := range unsettled() {
+				for _, g := range groups {
+					must(Command{IndexHeard: &IndexHeard{Collection: c.ID, Group: g, At: c.IndexesAt}})
+				}
+			}
+		}
+		onBehalf := func(member bool) []Command {
+			return Reconcile(w.m.View(), Observed{Self: "n1", Member: member}).Confirm
+		}
+		for level := w.m.View().Level.orFirst() + 1; level <= LatestLevel; level++ {
+			must(Command{Raise: &Raise{To: level}})
+		}
+		must(Command{CreateCollection: &CreateCollection{Request: id(), Name: "a"}})
+		if replace {
+			must(Command{CreateCollection: &CreateCollection{Request: id(), Name: "b"}})
+		}
+		w.resize(2, "n1", "n2", "n3")
+		must(Command{Rename: &Rename{Request: id(), Names: []NewName{{From: "a", To: "b"}}, Replace: replace}})
+		confirm(1, 2)
+		if got := onBehalf(true); got != nil {
+			t.Fatalf("confirmations for a group that still exists: %v", got)
+		}
+
+		must(Command{ReleaseGroup: &ReleaseGroup{Group: 3}})
+		if got := onBehalf(false); got != nil {
+			t.Errorf("a node outside the placement group confirms: %v", got)
+		}
+		for _, c := range onBehalf(true) {
+			must(c)
+		}
+		if len(unsettled()) == 0 {
+			t.Fatal("the second phase does not wait for the remaining groups")
+		}
+		confirm(1, 2)
+		for _, c := range unsettled() {
+			t.Errorf("replace %v: %s still waits for %v", replace, c.Name, c.Unheard)
+		}
+	}
+}
+
+func TestRemovedGroupIsConfirmedInEveryList(t *testing.T) {
+	w := newWorld(t, 3, 3, 3)
+	for level := w.m.View().Level.orFirst() + 1; level <= LatestLevel; level++ {
+		w.apply(Command{Raise: &Raise{To: level}})
+	}
+	w.resize(2, "n1", "n2", "n3")
+	w.apply(Command{ReleaseGroup: &ReleaseGroup{Group: 3}})
+	s := w.m.View().fork()
+	s.put(&Collection{ID: 1, Name: "purged", DroppedAt: 1, Pending: []GroupID{1, 3}})
+	s.put(&Collection{ID: 2, Name: "released", IndexesAt: 7, Indexes: []Index{{ID: 1, Releasing: true, Unheard: []GroupID{2, 3}}}})
+	for _, c := range Reconcile(NewView(s), Observed{Self: "n1", Member: true}).Confirm {
+		s.step(c)
+	}
+	if got := s.Collections.WithID(1).Pending; !slices.Equal(got, []GroupID{1}) {
+		t.Errorf("the purge waits for %v", got)
+	}
+	if got := s.Collections.WithID(2).Indexes[0].Unheard; !slices.Equal(got, []GroupID{2}) {
+		t.Errorf("the index waits for %v", got)
+	}
+}

@@ -256,6 +256,16 @@ func (r *Reconciler) look(ctx context.Context) {
 			return router.Propose(ctx, r.opts.Placement, placement.Command{ReleaseGroup: &placement.ReleaseGroup{Group: g}})
 		})
 	}
+	if len(steps.Confirm) > 0 {
+		r.do(ctx, "confirm for removed groups", func(ctx context.Context) error {
+			for _, c := range steps.Confirm {
+				if err := router.Propose(ctx, r.opts.Placement, c); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
 	r.indexes(ctx, steps.Indexes)
 	if movable := r.movable(v, replicas); len(movable) > 0 {
 		r.do(ctx, "transfer", func(ctx context.Context) error { return r.transfer(ctx, v, movable) })

@@ -259,3 +259,60 @@ func TestReconciler(t *testing.T) {
 	}
 	s.mu.Unlock()
 }
+
+// A cluster in which a rename waits for a removed group, as 0.3.0 can leave it, completes the rename.
+func TestReconcilerConfirmsForRemovedGroup(t *testing.T) {
+	log := &selfLog{machine: placement.NewMachine()}
+	service := placement.NewService(placement.Options{Self: "a"})
+	defer service.Close()
+	service.StartMember(log, log.machine)
+	propose := func(c placement.Command) *placement.Result {
+		t.Helper()
+		result, err := service.Propose(t.Context(), c)
+		if err != nil || result.Err() != nil {
+			t.Fatal(err, result.Err())
+		}
+		return result
+	}
+	self := placement.Node{ID: "a", Incarnation: "1", Level: placement.LatestLevel}
+	here := []placement.NodeID{"a"}
+	propose(placement.Command{InitCluster: &placement.InitCluster{
+		ClusterID: "c", Members: here, Nodes: []placement.Node{self},
+		Groups: []placement.Group{{ID: 1, Replicas: here, Preferred: "a"}, {ID: 2, Replicas: here, Preferred: "a"}},
+		Owners: []placement.GroupID{1, 2},
+	}})
+	for level := placement.Level2; level <= placement.Level4; level++ {
+		propose(placement.Command{Raise: &placement.Raise{To: level}})
+	}
+	view := log.machine.View
+	propose(placement.Command{SetGroups: &placement.SetGroups{
+		Request: api.RequestID{Time: 1}, Epoch: view().Epoch,
+		Gone: []placement.GroupID{2}, Moves: []placement.MoveOrder{{Partition: 1, To: 1}},
+	}})
+	move := view().Moves[0]
+	propose(placement.Command{EndMove: &placement.EndMove{Number: move.Number, Commit: true}})
+	propose(placement.Command{MoveDone: &placement.MoveDone{Number: move.Number, Group: 1}})
+	propose(placement.Command{MoveDone: &placement.MoveDone{Number: move.Number, Group: 2}})
+	propose(placement.Command{CreateCollection: &placement.CreateCollection{Request: api.RequestID{Time: 2}, Name: "old"}})
+	propose(placement.Command{Rename: &placement.Rename{
+		Request: api.RequestID{Time: 3}, Names: []placement.NewName{{From: "old", To: "new"}},
+	}})
+	confirmFirst := func(name string) {
+		c, _ := view().Collection(name)
+		propose(placement.Command{IndexHeard: &placement.IndexHeard{Collection: c.ID, Group: 1, At: c.IndexesAt}})
+	}
+	confirmFirst("old")
+	propose(placement.Command{ReleaseGroup: &placement.ReleaseGroup{Group: 2}})
+	confirmFirst("new")
+	if c, _ := view().Collection("new"); !slices.Equal(c.Unheard, []placement.GroupID{2}) {
+		t.Fatalf("the rename waits for %v, want only the removed group, as in 0.3.0", c.Unheard)
+	}
+
+	s := &site{replicas: map[placement.GroupID]placement.Replica{}, changed: make(chan struct{}, 1)}
+	r := StartReconciler(ReconcilerOptions{Self: self, Placement: service, Local: s})
+	defer r.Close()
+	s.until(t, "the rename ends", func() bool {
+		c, _ := view().Collection("new")
+		return len(c.Unheard) == 0
+	})
+}
